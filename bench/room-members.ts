@@ -3,10 +3,10 @@
 // room gets the same frames.
 
 import { randomBytes } from 'node:crypto'
-import { READ_REPORT_BYTES } from '../protocol/rooms/server/limits.ts'
 import { splitFrames } from '../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../protocol/core/wire/frames.ts'
+import { READ_REPORT_BYTES } from '../protocol/rooms/server/limits.ts'
 import { createSubprotocols } from '../test/support/clients/passes.ts'
 import type { Server } from './server.ts'
 import { openSocket, type Prepared, type Socket } from './socket.ts'

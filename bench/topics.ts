@@ -7,7 +7,10 @@ import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
-import { type MessageSigner, TopicSignatures } from '../protocol/features/topics/crypto/signatures.ts'
+import {
+  type MessageSigner,
+  TopicSignatures,
+} from '../protocol/features/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/features/topics/frames.ts'
 import { CERTIFICATE_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/features/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../protocol/features/topics/message.ts'

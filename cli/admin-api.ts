@@ -7,8 +7,8 @@ import { outOfQuota } from '../client/core/doctor/request.ts'
 import { createToken } from '../client/create-token.ts'
 import { unlessThrown } from '../protocol/core/base/parsing.ts'
 import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.ts'
-import { CommandError } from './terminal.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
+import { CommandError } from './terminal.ts'
 
 const LOOPBACK_HOSTS = ['localhost', '127.0.0.1', '[::1]']
 const RESPONSE_TIMEOUT_MS = 120_000

@@ -3,10 +3,10 @@
 
 import { extname } from 'node:path'
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
-import { CommandError, helpHint, say } from './terminal.ts'
 import { EXAMPLES } from './examples.ts'
 import { parsePort } from './ports.ts'
 import { Project } from './project.ts'
+import { CommandError, helpHint, say } from './terminal.ts'
 
 /**
  * Imports a feature's module. The path is computed, so that this file still compiles if the feature

@@ -3,8 +3,8 @@
 // expected failures without a stack trace.
 
 import { VERSION } from '../protocol/core/base/version.ts'
-import { CommandError, helpHint } from './terminal.ts'
 import { COMMANDS } from './commands.ts'
+import { CommandError, helpHint } from './terminal.ts'
 import { isNodeRecent, runOnRecentNode } from './tools.ts'
 
 const summaries = Object.entries(COMMANDS).map(

@@ -2,11 +2,11 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
-import { CommandError, say } from './terminal.ts'
 import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, exampleFiles, writeFiles } from './examples.ts'
 import { BUILT_EDGE } from './local-edge/local-edge.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
+import { CommandError, say } from './terminal.ts'
 import {
   INSTALL_SCRIPTS,
   isNodeRecent,

@@ -5,8 +5,8 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { CLOUDFLARE_TURN_CENTS } from '../protocol/core/webrtc/paths/limits.ts'
-import { CommandError } from './terminal.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
+import { CommandError } from './terminal.ts'
 
 /** What the commands say about an open edge that uses Cloudflare's TURN service. */
 export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`

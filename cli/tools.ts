@@ -18,8 +18,8 @@ import {
 import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
-import { CommandError } from './terminal.ts'
 import { onNpmExit } from './stop-signal.ts'
+import { CommandError } from './terminal.ts'
 
 /** The folder in which Waypost itself is installed. */
 export const WAYPOST_FOLDER = dirname(

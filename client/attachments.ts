@@ -1,7 +1,7 @@
 // The entry point of `waypost/attachments`. The first call loads the code.
 
-import type { Attachment, Attachments } from './features/attachments/index.ts'
 import { loadCode } from './core/base/lazy-code.ts'
+import type { Attachment, Attachments } from './features/attachments/index.ts'
 
 export type {
   Attachment,

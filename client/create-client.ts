@@ -21,9 +21,9 @@ import {
   parseOptions,
 } from './core/client-options.ts'
 import { loadIdentities, openParts } from './core/client-parts.ts'
+import { openSuite } from './core/identity/open-suite.ts'
 import { sendFirstRequestOfPage } from './core/login/login-request.ts'
 import type { LoginSession } from './core/login/login-session.ts'
-import { openSuite } from './core/identity/open-suite.ts'
 import { loadBuiltIns, startClient } from './start-client.ts'
 
 export { CLIENT_OPTIONS, LOGIN_OPTIONS } from './core/client-options.ts'

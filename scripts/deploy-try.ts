@@ -4,8 +4,8 @@
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { CommandError, say } from '../cli/terminal.ts'
 import { doctor } from '../cli/features/doctor/index.ts'
+import { CommandError, say } from '../cli/terminal.ts'
 import { root } from './paths.ts'
 
 /** wrangler stores the temporary account here, and reuses it until it expires. */

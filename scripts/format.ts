@@ -3,10 +3,10 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { read } from './repository/repository-files.ts'
 import { runBiome } from './format/biome.ts'
 import { problemsOf, textFiles, wrapFile } from './format/files.ts'
 import { root } from './paths.ts'
+import { read } from './repository/repository-files.ts'
 
 /** Stops the formatters with an error if they keep undoing each other's changes. */
 const PASSES_MAX = 8

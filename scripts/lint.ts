@@ -1,9 +1,9 @@
 // `npm run lint` runs Biome's linter, and checks that `npm run format` would change nothing. It
 // prints only problems.
 
-import { read } from './repository/repository-files.ts'
 import { runBiome } from './format/biome.ts'
 import { problemsOf, textFiles } from './format/files.ts'
+import { read } from './repository/repository-files.ts'
 
 const PROBLEMS_SHOWN_MAX = 30 // fits on a screen
 

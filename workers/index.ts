@@ -4,20 +4,20 @@
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'
 import * as objectFeatures from '../durable-objects/features.ts'
-import { createEdge } from './routing/edge.ts'
-import { withCore } from './routing/core-feature.ts'
 import * as features from './features.ts'
+import { withCore } from './routing/core-feature.ts'
+import { createEdge } from './routing/edge.ts'
 
-export { AgreementLog } from '../durable-objects/experimental/agreement/index.ts'
 export { CompatObject } from '../durable-objects/core/compat/compat-object.ts'
-export { SignalingRoom } from '../durable-objects/rooms/signaling-room.ts'
 export { ServiceObject } from '../durable-objects/core/service-object.ts'
 export { TunnelInbox } from '../durable-objects/core/tunnel-inbox.ts'
 export { DhtShard } from '../durable-objects/dht/index.ts'
+export { AgreementLog } from '../durable-objects/experimental/agreement/index.ts'
 export { DocumentLog } from '../durable-objects/features/documents/index.ts'
-export { RelayMailbox } from '../durable-objects/mail/index.ts'
 export { BackendMember } from '../durable-objects/features/server/index.ts'
 export { TopicRelay } from '../durable-objects/features/topics/index.ts'
+export { RelayMailbox } from '../durable-objects/mail/index.ts'
+export { SignalingRoom } from '../durable-objects/rooms/signaling-room.ts'
 
 EdgeObject.features.push(...Object.values<ObjectFeature>(objectFeatures))
 

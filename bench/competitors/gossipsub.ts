@@ -15,11 +15,11 @@ import { GOSSIP_DEFAULTS } from '../../protocol/features/topics/gossip/limits.ts
 import { Gossip } from '../../protocol/features/topics/gossip/machine.ts'
 import { type GossipInput, RELAY } from '../../protocol/features/topics/gossip/types.ts'
 import { messageTimeMs } from '../../protocol/features/topics/message.ts'
+import { TimeWheel, WheelAlarm } from '../../test/features/topics/simulation/time-wheel.ts'
+import { toyCertificate, toyMessage, toyPeer } from '../../test/features/topics/toy-messages.ts'
 import { oneWayMs, type Position, randomPosition } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
 import { flushPromises } from '../../test/sim/simulator.ts'
-import { TimeWheel, WheelAlarm } from '../../test/features/topics/simulation/time-wheel.ts'
-import { toyCertificate, toyMessage, toyPeer } from '../../test/features/topics/toy-messages.ts'
 import { quantile, sleep } from '../benchmark.ts'
 
 const MESSAGES = 60

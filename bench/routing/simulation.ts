@@ -1,11 +1,11 @@
 // Simulates the choice of a path and of a TURN server for many new links, with the client's own
 // decision code and with baselines.
 
-import { PathChoice } from '../../protocol/features/connections/paths/path-choice.ts'
-import { fastestServer, serversToTime } from '../../protocol/features/connections/paths/profile.ts'
 import type { PathName } from '../../protocol/core/base/traffic.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../protocol/core/webrtc/paths/limits.ts'
+import { PathChoice } from '../../protocol/features/connections/paths/path-choice.ts'
+import { fastestServer, serversToTime } from '../../protocol/features/connections/paths/profile.ts'
 import { measuredLatency, seededLatency } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
 import type { LongRunOptions, LongRunResult } from '../../test/support/long-run.ts'

@@ -2,8 +2,6 @@
 // developer's Cloudflare account.
 
 import { join } from 'node:path'
-import { addDashboardToOwnWorker } from '../worker/assets.ts'
-import { CommandError, say } from '../terminal.ts'
 import { DEV_VARS, listAddedDevVars, newSecret } from '../dev-vars.ts'
 import {
   findAuthDevVar,
@@ -13,11 +11,13 @@ import {
   refuseIfAuthIsOnlyLocal,
 } from '../open-edge.ts'
 import type { Project } from '../project.ts'
+import { CommandError, say } from '../terminal.ts'
+import { addDashboardToOwnWorker } from '../worker/assets.ts'
 import { addEarlierReleases } from '../worker/site.ts'
-import { setUpTurn } from './turn-setup.ts'
 import { writeWorker } from '../worker/worker-config.ts'
-import { listSecrets, requireLogin, runDeploy, upload } from './wrangler.ts'
 import { readWranglerConfig, type WranglerConfig } from '../worker/wrangler-config.ts'
+import { setUpTurn } from './turn-setup.ts'
+import { listSecrets, requireLogin, runDeploy, upload } from './wrangler.ts'
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -330,10 +330,7 @@ function warnOfLocalSecrets(
  * Warns if the edge requires access tokens in development, but may not once it is deployed. This is
  * for a dry run, which does not contact Cloudflare, and so knows only the Worker's vars.
  */
-function warnIfAuthIsOnlyLocal(
-  project: Project,
-  vars: Readonly<Record<string, unknown>>,
-): void {
+function warnIfAuthIsOnlyLocal(project: Project, vars: Readonly<Record<string, unknown>>): void {
   const name = findAuthDevVar(project.folder)
   if (name !== undefined && findAuthSetting(vars) === undefined) {
     say(

@@ -4,8 +4,8 @@
 import { turnFinding } from '../../client/core/doctor/udp-checks.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../../protocol/core/edge/turn.ts'
-import { CommandError } from '../terminal.ts'
 import { findAuthSetting, OPEN_TURN_RISK, productionSettings } from '../open-edge.ts'
+import { CommandError } from '../terminal.ts'
 import { testTurn } from '../turn.ts'
 
 const ACCOUNT_API_BASE = 'https://api.cloudflare.com/client/v4'

@@ -3,8 +3,8 @@
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { CommandError } from '../terminal.ts'
 import type { Project } from '../project.ts'
+import { CommandError } from '../terminal.ts'
 
 /** Returns the accounts that the user can deploy to. */
 export function requireLogin(project: Project): readonly { readonly id: string }[] {

@@ -4,9 +4,9 @@
 import { existsSync } from 'node:fs'
 import { type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
-import { say } from '../terminal.ts'
 import { DEV_VARS } from '../dev-vars.ts'
 import type { Project, Vite } from '../project.ts'
+import { say } from '../terminal.ts'
 
 /**
  * Files that Vite must not serve. By default it would, and with `--host` anyone on the local

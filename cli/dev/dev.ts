@@ -1,14 +1,14 @@
 // `npx waypost dev` runs the edge, its dashboard and the application on this machine, in one of
 // three ways. `chooseMode` picks among them.
 
-import { addDashboardToOwnWorker } from '../worker/assets.ts'
-import { CommandError, say } from '../terminal.ts'
-import { type LocalEdge, startEdge, startTool, throwEdgeStopped } from './dev-edge.ts'
-import { servePage } from './dev-page.ts'
 import { DEV_VARS, ensureDevVars } from '../dev-vars.ts'
 import { choosePort } from '../ports.ts'
 import type { Project } from '../project.ts'
 import { stopSignal } from '../stop-signal.ts'
+import { CommandError, say } from '../terminal.ts'
+import { addDashboardToOwnWorker } from '../worker/assets.ts'
+import { type LocalEdge, startEdge, startTool, throwEdgeStopped } from './dev-edge.ts'
+import { servePage } from './dev-page.ts'
 
 export interface DevOptions {
   /** A built site to serve the way a deploy would. If it is undefined, Vite serves the sources. */

@@ -1,6 +1,6 @@
-// A build is an edge that has been bundled to run on this machine, for tests and for `waypost dev
-// --cloud`. It runs inside the platform (workers/core/testing/platform.ts), which simulates Cloudflare's
-// isolates, latency and quotas. `mainModule` joins the two into one Worker.
+// A build is an edge that has been bundled to run on this machine, for tests and for
+// `waypost dev --cloud`. It runs inside the platform (workers/core/testing/platform.ts), which
+// simulates Cloudflare's isolates, latency and quotas. `mainModule` joins the two into one Worker.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -3,8 +3,8 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type HostOptions, type RunningWorker, startMiniflare } from './miniflare.ts'
 import { WAYPOST_FOLDER } from '../tools.ts'
+import { type HostOptions, type RunningWorker, startMiniflare } from './miniflare.ts'
 
 export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */

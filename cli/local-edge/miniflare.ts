@@ -7,8 +7,8 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import type { Miniflare, MiniflareOptions } from 'miniflare'
-import { CommandError } from '../terminal.ts'
 import { STOP_SIGNALS } from '../stop-signal.ts'
+import { CommandError } from '../terminal.ts'
 import { WAYPOST_FOLDER } from '../tools.ts'
 
 /** The keys of a wrangler configuration that a local Worker needs. */

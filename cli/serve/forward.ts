@@ -14,6 +14,7 @@ import {
 } from 'node:http'
 import { Socket } from 'node:net'
 import { type Duplex, pipeline, type Writable } from 'node:stream'
+import { MessageScanner } from '../websocket-frames.ts'
 import {
   type AddressGroup,
   dropOnThrow,
@@ -22,7 +23,6 @@ import {
   type Holder,
   logUnlessDisconnect,
 } from './front-context.ts'
-import { MessageScanner } from '../websocket-frames.ts'
 
 /**
  * A larger body is refused. This is half of the pool, and more than the edge's largest request,

@@ -22,16 +22,16 @@ import {
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { CommandError, say } from '../terminal.ts'
-import { sweepEmptyDatabases } from './empty-databases.ts'
-import { FrontServer } from './front-server.ts'
 import { findAuthSetting, OPEN_TURN_RISK } from '../open-edge.ts'
 import { type Project, readPackageJson } from '../project.ts'
-import { checkSettings, prepareOverrides, prepareWorker, type ServeConfig } from './serve-config.ts'
 import { stopSignal } from '../stop-signal.ts'
+import { CommandError, say } from '../terminal.ts'
 import { testedVersion, toolFolder } from '../tools.ts'
-import { spawnWorkerd, type Workerd } from './workerd.ts'
 import { importSettingChecks } from '../worker/wrangler-config.ts'
+import { sweepEmptyDatabases } from './empty-databases.ts'
+import { FrontServer } from './front-server.ts'
+import { checkSettings, prepareOverrides, prepareWorker, type ServeConfig } from './serve-config.ts'
+import { spawnWorkerd, type Workerd } from './workerd.ts'
 
 /** The options of the command, which ../commands.ts describes. */
 export interface ServeOptions {

@@ -4,9 +4,9 @@
 import { cpSync, existsSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { DASHBOARD_FOLDER } from '../../protocol/core/edge/dashboard-assets.ts'
-import { CommandError, say } from '../terminal.ts'
 import { BUILT_ASSETS } from '../local-edge/local-edge.ts'
 import type { Project } from '../project.ts'
+import { CommandError, say } from '../terminal.ts'
 import { readWranglerConfig } from './wrangler-config.ts'
 
 /** Creates the folder if necessary, and replaces the dashboard of an earlier version. */

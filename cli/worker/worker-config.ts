@@ -3,7 +3,6 @@
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'
-import { copyDashboard } from './assets.ts'
 import {
   BACKEND_MODULE,
   BUILT_EDGE,
@@ -13,6 +12,7 @@ import {
   withoutClasses,
 } from '../local-edge/local-edge.ts'
 import type { Project } from '../project.ts'
+import { copyDashboard } from './assets.ts'
 import { prepareSite } from './site.ts'
 import {
   importSettingChecks,

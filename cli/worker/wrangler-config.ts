@@ -3,9 +3,9 @@
 
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { CommandError } from '../terminal.ts'
 import { BUILT_EDGE } from '../local-edge/local-edge.ts'
 import type { Project } from '../project.ts'
+import { CommandError } from '../terminal.ts'
 
 /** The keys of a wrangler configuration that decide how modules are uploaded and loaded. */
 export interface ModuleConfig {

@@ -8,6 +8,8 @@
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
+import { setBlockedAndSave } from '../rooms/blocked-peers.ts'
+import { type OpenRoom, openRoom } from '../rooms/open-room.ts'
 import type {
   ChannelOptions,
   ClientEvents,
@@ -32,8 +34,6 @@ import { Channels } from './channels/channels.ts'
 import { type ApplicationSide, buildStatus, type WaypostClient } from './client.ts'
 import { ClientSender } from './client-sender.ts'
 import type { FirstRequest } from './login/login-request.ts'
-import { setBlockedAndSave } from '../rooms/blocked-peers.ts'
-import { type OpenRoom, openRoom } from '../rooms/open-room.ts'
 
 /** Switches a feature on. If it returns a promise at the client's start, `ready` waits for that. */
 type OpenFeature = (waypost: ReadyWaypost) => unknown

@@ -7,14 +7,16 @@
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import type { SenderServices } from '../rooms/client-services.ts'
+import type { RoomRegistry } from '../rooms/room-registry.ts'
 import type { MailOptions, To, Via } from './api.ts'
 import {
   adviceForUserId,
   belongsTo,
   describeRecipient,
   type Endpoint,
-  parseRecipient,
   type PeerId,
+  parseRecipient,
 } from './base/endpoint.ts'
 import { NO_ROOM } from './channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
@@ -25,8 +27,6 @@ import {
   ROUTER_OPTIONS,
 } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { SenderServices } from '../rooms/client-services.ts'
-import type { RoomRegistry } from '../rooms/room-registry.ts'
 import type { PeerStream } from './streams/stream.ts'
 
 const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`

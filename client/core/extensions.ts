@@ -246,8 +246,8 @@ export interface LinkedMessage {
 // ---- tracing ------------------------------------------------------------------------------------
 //
 // The core and the features record spans for the edge's trace collector through this interface,
-// which ../features/monitoring/ implements. A span is the part of one message or task that happens on this
-// client.
+// which ../features/monitoring/ implements. A span is the part of one message or task that happens
+// on this client.
 
 export interface Tracer {
   /** Returns the function that ends the span, or undefined if the span is not sampled. */

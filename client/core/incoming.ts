@@ -6,7 +6,6 @@
 
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
-import { ROOM_MESSAGE } from '../../protocol/rooms/delivery/frames.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_EXTRA_SIGNAL,
@@ -15,6 +14,9 @@ import {
   SERVICE_FEATURE_EXPECTED,
   SERVICE_ROOM,
 } from '../../protocol/core/wire/frame-registry.ts'
+import { ROOM_MESSAGE } from '../../protocol/rooms/delivery/frames.ts'
+import type { ClientServices } from '../rooms/client-services.ts'
+import type { RoomRegistry } from '../rooms/room-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import type { Channels } from './channels/channels.ts'
@@ -29,8 +31,6 @@ import {
 import type { ClientFeatures } from './extensions.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { ClientServices } from '../rooms/client-services.ts'
-import type { RoomRegistry } from '../rooms/room-registry.ts'
 
 /** The parts of a client (client.ts) to which a message can go. */
 interface Receivers extends ClientServices {

@@ -3,5 +3,5 @@
 
 export type { ConnectionSettings, HeldLink, RankedEdge } from '../features/connections/index.ts'
 export { configure, enableConnections, hold, rankEdges } from '../features/connections/index.ts'
-export { enablePeerExchange } from './peer-exchange/index.ts'
 export { redeemVoucher, vouchFor } from '../features/users/api.ts'
+export { enablePeerExchange } from './peer-exchange/index.ts'

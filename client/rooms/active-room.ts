@@ -11,13 +11,9 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type {
-  EndReason,
-  RoomEvent,
-  RoomEventOf,
-} from '../../protocol/rooms/client/machine.ts'
-import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
+import type { EndReason, RoomEvent, RoomEventOf } from '../../protocol/rooms/client/machine.ts'
+import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import type { HandleState } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import { loadCode } from '../core/base/lazy-code.ts'

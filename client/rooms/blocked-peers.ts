@@ -2,8 +2,8 @@
 // stored and survives a reload.
 
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { ClientFeatures } from '../core/extensions.ts'
 import type { ClientParts } from '../core/client-parts.ts'
+import type { ClientFeatures } from '../core/extensions.ts'
 import type { Links } from '../core/link/links.ts'
 import type { RoomRegistry } from './room-registry.ts'
 

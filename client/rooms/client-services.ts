@@ -2,8 +2,8 @@
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Endpoint } from '../core/base/endpoint.ts'
-import type { ClientFeatures, Tracer } from '../core/extensions.ts'
 import type { ClientParts } from '../core/client-parts.ts'
+import type { ClientFeatures, Tracer } from '../core/extensions.ts'
 import type { Links } from '../core/link/links.ts'
 import type { PeerStream } from '../core/streams/stream.ts'
 

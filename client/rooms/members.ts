@@ -4,6 +4,7 @@
 import { isServerUser } from '../../protocol/core/access/server-user.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withPresence } from '../../protocol/core/channels/messages.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   type KnownMember,
   lacks,
@@ -12,7 +13,6 @@ import {
 } from '../../protocol/rooms/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../protocol/rooms/host-election.ts'
 import type { MembershipMachine } from '../../protocol/rooms/membership/machine.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import type {
   Contact,
   Fields,

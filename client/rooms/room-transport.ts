@@ -19,6 +19,8 @@ import { type PresenceUpdate, withPosition } from '../../protocol/core/channels/
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { checkCredentials, type Verify } from '../../protocol/core/identity/credentials.ts'
 import type { Lane } from '../../protocol/core/link/frames.ts'
+import type { Mark } from '../../protocol/core/wire/client-frames.ts'
+import { type Rejection, SERVICE_ROOM } from '../../protocol/core/wire/frame-registry.ts'
 import type { Departure, KnownMember } from '../../protocol/rooms/client/roster.ts'
 import {
   BROADCAST_BODY,
@@ -38,8 +40,6 @@ import { HELD_BYTES_MAX, Inbox } from '../../protocol/rooms/delivery/inbox.ts'
 import { type KeyUse, RoomKeys } from '../../protocol/rooms/delivery/keys.ts'
 import { tickIntervalMs } from '../../protocol/rooms/delivery/limits.ts'
 import { Outbox } from '../../protocol/rooms/delivery/outbox.ts'
-import type { Mark } from '../../protocol/core/wire/client-frames.ts'
-import { type Rejection, SERVICE_ROOM } from '../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Via } from '../core/api.ts'
 import { leaseClockMs, nowMs } from '../core/base/clock.ts'
 import { setDeadline } from '../core/base/deadline.ts'

@@ -6,18 +6,14 @@
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { encodeMessage, isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
+import { DENIED, type Rejection } from '../../protocol/core/wire/frame-registry.ts'
 import type { RoomEvent, RoomEventOf } from '../../protocol/rooms/client/machine.ts'
-import {
-  type Departure,
-  type KnownMember,
-  lacks,
-} from '../../protocol/rooms/client/roster.ts'
+import { type Departure, type KnownMember, lacks } from '../../protocol/rooms/client/roster.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
 } from '../../protocol/rooms/membership/machine.ts'
-import { DENIED, type Rejection } from '../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, Room, RoomEvents, RoomPeer } from '../core/api.ts'
 import { nowMs } from '../core/base/clock.ts'
 import type { Endpoint } from '../core/base/endpoint.ts'
@@ -63,7 +59,10 @@ export class RoomView implements ApplicationView {
 
   /** The application sees `shared.state` instead, which changes after this. */
   state: HandleState = 'loading'
-  /** The members whose key is not the one known for their user. ../core/host/feature-registry.ts sets it. */
+  /**
+   * The members whose key is not the one known for their user. ../core/host/feature-registry.ts
+   * sets it.
+   */
   unapproved: Room['unapproved'] = []
 
   readonly client: ViewServices

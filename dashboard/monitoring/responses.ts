@@ -6,9 +6,11 @@ import type { Topology as Graph } from '../../protocol/features/monitoring/topol
 import type { Ban } from '../admin/blacklist/ban-controls.tsx'
 import type { KnownPeer } from './known-peers.ts'
 
-export type { HistoryPoint } from '../../protocol/features/monitoring/health.ts'
-export type { HealthStatus } from '../../protocol/features/monitoring/health.ts'
-export type { QueueStats } from '../../protocol/features/monitoring/health.ts'
+export type {
+  HealthStatus,
+  HistoryPoint,
+  QueueStats,
+} from '../../protocol/features/monitoring/health.ts'
 export type { DeploymentView } from '../../protocol/features/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }

@@ -8,10 +8,10 @@ import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import type { RoomEffect } from '../../protocol/rooms/server/host-interface.ts'
-import type { Member } from '../../protocol/rooms/server/member.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
+import type { RoomEffect } from '../../protocol/rooms/server/host-interface.ts'
+import type { Member } from '../../protocol/rooms/server/member.ts'
 
 export interface ObjectFeature {
   readonly name: string
@@ -19,13 +19,16 @@ export interface ObjectFeature {
   configure?(option: unknown): void
   /** The feature's services, by name. service-object.ts runs each in a Durable Object. */
   readonly services?: Readonly<Record<string, ServiceClass>>
-  /** Imports the feature's `CompatServer`, when compat/compat-object.ts starts one of its objects. */
+  /**
+   * Imports the feature's `CompatServer`, when compat/compat-object.ts starts one of its objects.
+   */
   loadCompatServer?(): Promise<new (ctx: DurableObjectState, env: never) => object>
   /** Called when an object that clients connect to starts. */
   createPeerGuard?(host: SocketHost): PeerGuard
   /**
    * Says whether a grant has been revoked. If it is still valid, the feature must remember which
-   * object asked, and call its `recheckSockets` (sockets/socket-object.ts) at the user's next revocation.
+   * object asked, and call its `recheckSockets` (sockets/socket-object.ts) at the user's next
+   * revocation.
    */
   checkGrant?(question: GrantQuestion): Promise<GrantStatus>
   /** Returns undefined if the feature has nothing to do in this room. */

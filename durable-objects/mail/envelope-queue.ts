@@ -8,11 +8,6 @@ import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
-import {
-  TOKEN_COST,
-  TOKENS_BURST,
-  TOKENS_PER_SECOND,
-} from '../../protocol/rooms/server/limits.ts'
 import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
@@ -35,6 +30,7 @@ import type {
   StoredEnvelope,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
+import { TOKEN_COST, TOKENS_BURST, TOKENS_PER_SECOND } from '../../protocol/rooms/server/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'

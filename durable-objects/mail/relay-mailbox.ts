@@ -13,7 +13,6 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer, isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { KEEP_ALIVE_MS } from '../../protocol/rooms/server/limits.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import {
   envelopeCost,
@@ -52,6 +51,7 @@ import {
   tryDecodePutRequest,
   trySplitPutBatch,
 } from '../../protocol/mail/put-request.ts'
+import { KEEP_ALIVE_MS } from '../../protocol/rooms/server/limits.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { logFailure } from '../core/log-failure.ts'

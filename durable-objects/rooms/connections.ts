@@ -15,6 +15,8 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import type { MemberDirectory } from '../../protocol/rooms/server/host-interface.ts'
 import {
   addressSlot,
@@ -25,8 +27,6 @@ import {
   unpackMember,
 } from '../../protocol/rooms/server/member.ts'
 import { REGION_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
-import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
 import { logFailure } from '../core/log-failure.ts'
 import { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { Tags } from '../core/sockets/socket-store.ts'

@@ -10,11 +10,8 @@
 // milliseconds, so each round is followed by a pause. Frames that are broadcast during a pause are
 // *held*: they are queued for each member, and go out together in the next round.
 
-import {
-  UNREAD_BYTES_CEILING,
-  UNREAD_BYTES_MAX,
-} from '../../protocol/rooms/server/limits.ts'
 import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/batch.ts'
+import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/rooms/server/limits.ts'
 import type { Connection, Connections } from './connections.ts'
 import { PackCache } from './outbox.ts'
 

@@ -10,17 +10,16 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../protocol/core/base/parsing.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
+import { parseJsonFields } from '../../protocol/core/base/parsing.ts'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { GROUP_PREFIX } from '../../protocol/rooms/origin.ts'
-import {
-  ROOM_SETTINGS,
-  type RoomSettings,
-  roomConfig,
-} from '../../protocol/rooms/server/config.ts'
+import { ROOM_SETTINGS, type RoomSettings, roomConfig } from '../../protocol/rooms/server/config.ts'
 import type {
   IpAllowance,
   RoomEffect,
@@ -30,9 +29,6 @@ import { RoomMachine } from '../../protocol/rooms/server/machine.ts'
 import type { Endpoint, Member } from '../../protocol/rooms/server/member.ts'
 import { lastActivityMs } from '../../protocol/rooms/server/roster.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
-import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'

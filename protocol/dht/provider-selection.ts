@@ -2,8 +2,8 @@
 // Providers choose the creation time and lifetime of their own entries, so the selection must not
 // favour newer or longer-lived entries.
 
-import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { shuffled } from '../core/base/collections.ts'
+import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
 
 export class ProviderSelection {

@@ -31,7 +31,9 @@ export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 /** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
 
-/** A session secret has 16 random bytes, and may end with a public key (../core/identity/keys.ts). */
+/**
+ * A session secret has 16 random bytes, and may end with a public key (../core/identity/keys.ts).
+ */
 const SESSION_SECRET_BYTES_MAX = SESSION_BYTES + 32
 
 export function offersJoin(header: SubprotocolHeader): boolean {

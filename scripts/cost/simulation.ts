@@ -12,11 +12,11 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Meters, startEdge, type TestEdge } from '../../cli/test-edge.ts'
+import { createToken } from '../../client/features/server/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient } from '../../client/node.ts'
-import { createToken } from '../../client/features/server/index.ts'
-import { installClock, jump } from '../../test/support/time/jumping-clock.ts'
 import { connect as connectByRelay } from '../../test/support/clients/relay-client.ts'
+import { installClock, jump } from '../../test/support/time/jumping-clock.ts'
 
 const STEP_MS = 1_000
 const TOKEN_SECRET = 'a secret for measuring costs that no deployment has'

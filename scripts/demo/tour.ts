@@ -3,10 +3,14 @@
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
+import { type BalancerRequestOptions, openBalancer, openDht } from '../../client/dht/index.ts'
 import { openAgreement } from '../../client/experimental/agreement/index.ts'
 import { openCompute } from '../../client/experimental/compute/index.ts'
-import { type NetworkState, openNetworkState, verifyVertex } from '../../client/experimental/dag/index.ts'
-import { type BalancerRequestOptions, openBalancer, openDht } from '../../client/dht/index.ts'
+import {
+  type NetworkState,
+  openNetworkState,
+  verifyVertex,
+} from '../../client/experimental/dag/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Tier } from '../../dashboard/tour/state.ts'
 import type { Narrator } from './narrator.ts'

@@ -6,10 +6,10 @@
 // exports that a reader needs first, as in `<!-- Show first: openTopic Topic -->`. The others
 // follow in alphabetical order, beginning with the functions.
 
-import { exists, read } from '../repository/repository-files.ts'
 import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
 import { anchorsOf, codeBlock, slugOf } from '../docs/markdown.ts'
 import { formatMarkdown } from '../format/markdown.ts'
+import { exists, read } from '../repository/repository-files.ts'
 import {
   type Comment,
   type Declaration,

@@ -1,8 +1,8 @@
 // Collects everything that `npm run reference` writes.
 
-import { read } from '../repository/repository-files.ts'
 import { CONTENTS } from '../docs/contents.ts'
 import { formatMarkdown } from '../format/markdown.ts'
+import { read } from '../repository/repository-files.ts'
 import { apiPage, fileOf, introductionOf, pathOf } from './api-pages.ts'
 import { ENTRY_POINTS } from './public-api.ts'
 import { settingsPage } from './settings-page.ts'

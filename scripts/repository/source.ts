@@ -174,7 +174,7 @@ function codeLinesOf(source: Source): readonly string[] {
   for (const comment of commentsOf(source)) {
     for (const [offset, part] of comment.text.split('\n').entries()) {
       const index = comment.line - 1 + offset
-      lines[index] = lines[index]!.replace(part, '')
+      lines[index] = lines[index]?.replace(part, '') ?? ''
     }
   }
 

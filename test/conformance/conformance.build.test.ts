@@ -13,6 +13,7 @@ import {
   onTestFinished,
 } from 'vitest'
 import type { PeerId } from '../../client/index.ts'
+import { TOKEN_SECRET } from '../support/clients/tokens.ts'
 import {
   type BrowserName,
   missingPlatforms,
@@ -20,7 +21,6 @@ import {
   type RuntimeName,
 } from '../support/platforms/programs.ts'
 import { needs } from '../support/requirements.ts'
-import { TOKEN_SECRET } from '../support/clients/tokens.ts'
 import { ENTRY_POINTS } from './installed-app.ts'
 import { isBrowser, type PagePeer, type Peer, Platforms, type ProcessPeer } from './peers.ts'
 

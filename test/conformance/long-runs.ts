@@ -8,11 +8,11 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { PeerId } from '../../client/index.ts'
-import { packPackage } from '../support/setup/built-package.ts'
-import { freePort } from '../support/servers/local-edge.ts'
 import type { LongRun, LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { launch } from '../support/platforms/browsers.ts'
 import { BROWSERS, Program, RUNTIMES, temporaryFolder } from '../support/platforms/programs.ts'
+import { freePort } from '../support/servers/local-edge.ts'
+import { packPackage } from '../support/setup/built-package.ts'
 import { type Peer, Platforms } from './peers.ts'
 
 /** What bundlers/shared/exercise.js resolves to. */

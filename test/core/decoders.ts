@@ -24,6 +24,12 @@ import { parseTraceparent } from '../../protocol/core/edge/trace.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { CREDENTIALS } from '../../protocol/core/identity/credentials.ts'
 import { CARD, LINK_FRAME, PACKET } from '../../protocol/core/link/frames.ts'
+import { decodeStreams } from '../../protocol/core/streams/frames.ts'
+import { splitFrames } from '../../protocol/core/wire/batch.ts'
+import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
+import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
+import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
+import { tryDecodeSignal } from '../../protocol/core/wire/signal-frames.ts'
 import {
   BROADCAST_BODY,
   POSITION,
@@ -33,12 +39,6 @@ import {
 } from '../../protocol/rooms/delivery/frames.ts'
 import { readOrigin } from '../../protocol/rooms/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/rooms/upgrade-headers.ts'
-import { decodeStreams } from '../../protocol/core/streams/frames.ts'
-import { splitFrames } from '../../protocol/core/wire/batch.ts'
-import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
-import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
-import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
-import { tryDecodeSignal } from '../../protocol/core/wire/signal-frames.ts'
 import {
   type Decoders,
   ofCodec,

@@ -1,13 +1,13 @@
 // Tests the shell around the dashboard's pages on a closed edge, and the captions of the demo.
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
-import type { ReadyWaypost } from '../../client/index.ts'
 import { createToken } from '../../client/features/server/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { Narrator } from '../../scripts/demo/narrator.ts'
 import { startTourServer } from '../../scripts/demo/tour-server.ts'
 import { read } from '../../scripts/repository/repository-files.ts'
-import { TestBrowser } from '../support/pages/browser.ts'
 import { connect } from '../support/clients/connect.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
 import { freePort, type LocalEdge } from '../support/servers/local-edge.ts'
 import { seriousFindings } from './axe.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'

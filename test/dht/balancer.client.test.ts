@@ -3,8 +3,8 @@
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { openBalancer, openDht } from '../../client/dht/index.ts'
 import { codeOf, newRoom, openClient } from '../support/clients/clients.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

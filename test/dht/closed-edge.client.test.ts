@@ -6,8 +6,8 @@ import { openDht } from '../../client/dht/index.ts'
 import { Republisher } from '../../client/dht/republisher.ts'
 import { createToken } from '../../client/features/server/index.ts'
 import { codeOf, openClient } from '../support/clients/clients.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../support/clients/tokens.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 
 it('serves the DHT only to users whose token grants the dht right', async () => {
   const edge = await LocalEdge.start({ vars: CLOSED })

@@ -3,8 +3,8 @@
 import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../support/pages/browser.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import { PageClient } from '../support/pages/page-client.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { liar, wrongBlock } from './content/hostile-provider.ts'
 import { FILE_BYTES, getFile, putFile, waitForProgress } from './content/provided-file.ts'
 

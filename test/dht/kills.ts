@@ -6,8 +6,8 @@
 import { join } from 'node:path'
 import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { sleep } from '../mail/traffic/transport.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import { seeded } from '../support/seeded-random.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { keyOf } from './records/sample-records.ts'
 import type { Order, Outcome } from './shard-edge/commands.ts'
 

@@ -4,8 +4,8 @@
 
 import type { Page, WebSocket } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../support/pages/browser.ts'
 import { FlakyProxy } from '../support/network/flaky-proxy.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
 import { freePort } from '../support/servers/local-edge.ts'
 import { expectAccessible } from './accessibility.ts'
 import type { RunningApp } from './example-app.ts'

@@ -9,17 +9,17 @@ import { spawn } from 'node:child_process'
 import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { openTopic, type Topic } from '../../client/features/topics/index.ts'
 import {
   type ReadyRoom,
   type ReadyWaypost,
   type RoomChannel,
   WaypostError,
 } from '../../client/index.ts'
-import { openTopic, type Topic } from '../../client/features/topics/index.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
-import { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import { connect as connectInNode } from '../support/clients/node-client.ts'
 import { connect as connectByRelay } from '../support/clients/relay-client.ts'
+import { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import type { Actor } from './actor.ts'
 import { Cluster, within } from './cluster.ts'
 import type { Activity } from './workload.ts'

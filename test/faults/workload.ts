@@ -2,13 +2,18 @@
 // through the public API only, and records every call, result and event. It makes no assertions,
 // because check.ts evaluates the history afterwards. The same code runs in Node and in a page.
 
-import { type Agreement, openAgreement, verifyDecision } from '../../client/experimental/agreement/index.ts'
 import { requireDht } from '../../client/dht/index.ts'
+import {
+  type Agreement,
+  openAgreement,
+  verifyDecision,
+} from '../../client/experimental/agreement/index.ts'
 import {
   openDocument,
   openPrivateDocument,
   type SharedDocument,
 } from '../../client/features/documents/index.ts'
+import { openTopic, type Topic } from '../../client/features/topics/index.ts'
 import {
   type ByteStream,
   type IncomingFile,
@@ -17,7 +22,6 @@ import {
   type ReadyWaypost,
   WaypostError,
 } from '../../client/index.ts'
-import { openTopic, type Topic } from '../../client/features/topics/index.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type {
   CallDetails,

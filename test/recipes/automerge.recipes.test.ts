@@ -10,10 +10,10 @@ import { runNetworkAdapterTests } from '@automerge/automerge-repo/helpers/tests/
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { WaypostError } from '../../client/index.ts'
 import { newRoom, openClient, openRoom } from '../support/clients/clients.ts'
-import { FlakyProxy } from '../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import type { NodeOptions } from '../support/clients/relay-client.ts'
 import { TOKEN_SECRET, withAccess } from '../support/clients/tokens.ts'
+import { FlakyProxy } from '../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { onlyFor } from './generated/automerge/share-config.ts'
 import { peerIdOf, WaypostAdapter } from './generated/automerge/waypost-adapter.ts'
 

@@ -9,8 +9,8 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openDocument, type SharedDocument } from '../../client/features/documents/index.ts'
 import { root } from '../../scripts/paths.ts'
 import { codeOf, newRoom, openClient } from '../support/clients/clients.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/clients/tokens.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'waypost-recipe-'))
 let recipe: typeof import('./generated/named-versions/versions.ts')

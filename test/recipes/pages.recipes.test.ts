@@ -8,9 +8,9 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } 
 import { createBackend, createToken } from '../../client/features/server/index.ts'
 import { openTopic } from '../../client/features/topics/index.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { TestBrowser } from '../support/pages/browser.ts'
 import { newRoom, openClient } from '../support/clients/clients.ts'
 import { FlakyProxy } from '../support/network/flaky-proxy.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
 import { buildForServer, serveRecipe, serveRecipeUnbuilt } from './vite-app.ts'
 

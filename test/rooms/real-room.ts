@@ -9,7 +9,6 @@ import { LINK_FRAME } from '../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
 import { connect } from '../support/clients/connect.ts'
-import { LocalEdge } from '../support/servers/local-edge.ts'
 import type { LongRunResult } from '../support/long-run.ts'
 import {
   GOALS,
@@ -19,6 +18,7 @@ import {
   type Traffic,
   trafficPerMember,
 } from '../support/room-goals.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 
 const WAIT_MS_MAX = 60_000
 

@@ -4,6 +4,14 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import {
+  CLOSE_CODE_BASE,
+  CLOSE_NORMAL,
+  CLOSE_RECONNECTING,
+  REFUSAL,
+  type RefusalCode,
+} from '../../protocol/core/wire/frame-registry.ts'
+import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import type { RoomConfig } from '../../protocol/rooms/server/config.ts'
 import type {
   MemberDirectory,
@@ -18,14 +26,6 @@ import {
   packMember,
   unpackMember,
 } from '../../protocol/rooms/server/member.ts'
-import {
-  CLOSE_CODE_BASE,
-  CLOSE_NORMAL,
-  CLOSE_RECONNECTING,
-  REFUSAL,
-  type RefusalCode,
-} from '../../protocol/core/wire/frame-registry.ts'
-import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 
 /**
  * The room's end of a socket. The receiver must copy each message, because a broadcast sends the

@@ -3,8 +3,8 @@
 // backwards (invariants 2 and 3 of protocol/rooms/server/machine.ts). It uses no platform API,
 // so tests in Node and in workerd can share it.
 
-import { isOwnEntry } from '../../protocol/rooms/origin.ts'
 import type { Frame, RosterMember } from '../../protocol/core/wire/frames.ts'
+import { isOwnEntry } from '../../protocol/rooms/origin.ts'
 import { toHex } from '../core/wire/notation.ts'
 
 export class RosterView {

@@ -17,15 +17,15 @@ import {
 import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { addressToLimit } from '../core/client-address.ts'
 import { admissionContext, hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { admitNewPeer, findBan, minProofOfWorkBits } from '../core/feature-hooks.ts'
 import { counters } from '../core/metrics/counters.ts'
 import { NO_LABELS } from '../core/metrics/prometheus.ts'
-import { addressToLimit } from '../core/client-address.ts'
-import { extraBitsForCaller, hasFreePass, takeFreePass } from '../rate-limit/rate-limit.ts'
 import { type ErrorStatus, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import { extraBitsForCaller, hasFreePass, takeFreePass } from '../rate-limit/rate-limit.ts'
 
 /**
  * Returns a challenge for a new pass. No proof of work is required while the load is low and the

@@ -29,9 +29,9 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { TURN_SERVERS_NAMED } from '../../protocol/core/webrtc/paths/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { getRequestRegion } from '../routing/region.ts'
 import * as s from '../core/schema.ts'
 import { isStunUrl, isTurnUrl, type Settings, settings } from '../core/settings.ts'
+import { getRequestRegion } from '../routing/region.ts'
 
 /** Maximum number of peers whose rate limits an isolate tracks. */
 const TURN_BUCKETS_MAX = 10_000

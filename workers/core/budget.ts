@@ -6,10 +6,10 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYER_ACCOUNTS } from '../../protocol/core/edge/budget/limits.ts'
 import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
+import { addressToLimit, splitSubnet } from './client-address.ts'
 import { keyedHash } from './edge-keys.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
-import { addressToLimit, splitSubnet } from './client-address.ts'
 
 /** The number of accounts that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8

@@ -10,8 +10,8 @@ import {
   PROOF_OF_WORK_BITS as DEFAULT_PROOF_OF_WORK_BITS,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../protocol/core/admission/limits.ts'
-import { parseJsonFields, unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { isNetworkName } from '../../protocol/core/base/names.ts'
+import { parseJsonFields, unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
 import {
   BUDGET_SCALE_SETTING,
@@ -37,8 +37,8 @@ import {
   text,
   type ValuesOf,
 } from '../../protocol/core/edge/settings/setting-types.ts'
-import { ROOM_SETTINGS } from '../../protocol/rooms/server/config.ts'
 import { PATH_CENTS_MAX as DEFAULT_PATH_CENTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
+import { ROOM_SETTINGS } from '../../protocol/rooms/server/config.ts'
 import { FEATURES as featuresSetting } from './optional-features.ts'
 
 /** The settings that restrict an edge to users who have a token. */

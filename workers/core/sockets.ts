@@ -9,6 +9,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { COMPAT_BINDING, compatObjectName } from '../../protocol/core/edge/compat/object-name.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { getPayer } from './budget.ts'
+import { addressTag } from './client-address.ts'
 import type {
   AccessRule,
   EdgeContext,
@@ -18,7 +19,6 @@ import type {
   Route,
   Routes,
 } from './feature.ts'
-import { addressTag } from './client-address.ts'
 import { refuse } from './refusal.ts'
 import * as s from './schema.ts'
 

@@ -3,8 +3,8 @@
 // as many regions as possible. It is served only by an edge that is open to everyone.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { shuffled } from '../../protocol/core/base/collections.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import {

@@ -5,9 +5,9 @@ import { CID } from 'multiformats/cid'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/parsing.ts'
-import { type Region, REGIONS } from '../../protocol/core/edge/regions.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
 import { isPeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import {
   DHT_CLOSEST_MAX,
@@ -21,9 +21,9 @@ import {
 } from '../../protocol/dht/records/provider-list.ts'
 import {
   encodeValue,
-  readValue,
   RECORD_BYTES_MAX,
   RECORD_TYPE,
+  readValue,
 } from '../../protocol/dht/records/record.ts'
 import {
   BLAKE3,
@@ -35,14 +35,14 @@ import {
 } from '../../protocol/dht/types.ts'
 import { cacheScope } from '../core/access/authorization.ts'
 import { hash } from '../core/edge-keys.ts'
-import { reportOffence } from '../core/feature-hooks.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
+import { reportOffence } from '../core/feature-hooks.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
 import { getRequestRegion } from '../routing/region.ts'
 import { getMediaType } from '../routing/validation.ts'
 import { queryShard } from './shard-client.ts'
 import { readThroughCaches, verifyAndWrite, type WriteRequest } from './verified-requests.ts'
-import * as s from '../core/schema.ts'
 
 // ---- routes
 

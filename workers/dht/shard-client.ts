@@ -23,8 +23,8 @@ import {
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { getRequestRegion } from '../routing/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
+import { getRequestRegion } from '../routing/region.ts'
 
 interface ShardStub {
   /** Resolves to one answer per request, in the same order. */

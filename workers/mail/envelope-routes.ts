@@ -13,19 +13,19 @@ import { getPayer } from '../core/budget.ts'
 import { addressTag } from '../core/client-address.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
   isFromBackend,
-  mailboxQuery,
   type MailboxStub,
+  mailboxQuery,
   OWNER,
   refuseUnknownDevice,
   SENDER,
   tagListing,
 } from './mailbox-objects.ts'
-import * as s from '../core/schema.ts'
 
 const StoredEnvelope = s.object(
   {

@@ -9,8 +9,8 @@ import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   activeDevices,
   type DeviceRemoval,

@@ -6,7 +6,7 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
-import { vapidKey, type VapidSubtle } from '../../protocol/mail/crypto/vapid.ts'
+import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import {
   ANNOUNCEMENTS_HEADER,
   encodeMail,
@@ -20,8 +20,9 @@ import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/
 import { getPayer, pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
-import { getBody } from '../routing/validation.ts'
+import * as s from '../core/schema.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
+import { getBody } from '../routing/validation.ts'
 import { registerDevice } from './devices.ts'
 import {
   findDeviceMailbox,
@@ -34,7 +35,6 @@ import {
   tagListing,
 } from './mailbox-objects.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
-import * as s from '../core/schema.ts'
 
 const DeviceList = s.object(
   {

@@ -24,19 +24,19 @@ import { getPayer, paidWrite } from '../core/budget.ts'
 import { addressTag, addressToLimit } from '../core/client-address.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
 import { extraBitsForCaller } from '../rate-limit/rate-limit.ts'
-import { refuse, refuseWith, type RequestRefusal } from '../core/refusal.ts'
 import {
   findDeviceMailbox,
   getOwner,
   isFromBackend,
-  mailboxQuery,
   type MailboxStub,
+  mailboxQuery,
   OWNER,
   refuseUnknownDevice,
   SENDER,
 } from './mailbox-objects.ts'
-import * as s from '../core/schema.ts'
 
 const DrawnPrekeys = s.object(
   {

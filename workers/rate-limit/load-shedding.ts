@@ -8,16 +8,16 @@
 import type { Next } from 'hono'
 import { knownPassSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { IN_FLIGHT_MAX, LoadShedder } from '../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { findPassHolder } from '../bootstrap/authentication.ts'
 import { getLocalAccess } from '../core/access/credentials.ts'
 import { hasServerCredential } from '../core/access/server-credential.ts'
-import { findPassHolder } from '../bootstrap/authentication.ts'
+import { addressToLimit } from '../core/client-address.ts'
 import type { EdgeContext, Env } from '../core/feature.ts'
 import { counters } from '../core/metrics/counters.ts'
-import { areObjectsSlow } from '../routing/object-calls.ts'
 import { refuse } from '../core/refusal.ts'
-import { requiredHeaders } from '../routing/responses.ts'
 import { settingsIfValid } from '../core/settings.ts'
-import { addressToLimit } from '../core/client-address.ts'
+import { areObjectsSlow } from '../routing/object-calls.ts'
+import { requiredHeaders } from '../routing/responses.ts'
 
 /** A maximum rate of 0 turns the limit off. */
 const NO_LIMIT = 0

@@ -18,12 +18,12 @@ import {
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../core/access/server-credential.ts'
+import { addressToLimit } from '../core/client-address.ts'
 import type { EdgeContext, Env } from '../core/feature.ts'
 import { reportOffence } from '../core/feature-hooks.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { isUpgrade, refuse } from '../core/refusal.ts'
 import { settings } from '../core/settings.ts'
-import { addressToLimit } from '../core/client-address.ts'
 
 /**
  * The burst size, expressed as a number of seconds at the sustained rate. A page sends many
@@ -227,12 +227,7 @@ const reportBuckets = new BucketTable(RATE_BUCKETS_MAX)
  * Counts one refusal of a peer, and reports it to the blacklist if it keeps sending. `bucketName`
  * identifies the peer together with its network.
  */
-function noteRefusal(
-  c: EdgeContext,
-  peer: Uint8Array,
-  bucketName: string,
-  nowMs: number,
-): void {
+function noteRefusal(c: EdgeContext, peer: Uint8Array, bucketName: string, nowMs: number): void {
   const isFlooding = !refusalBuckets.take(bucketName, REFUSAL_RATE, nowMs).ok
   if (isFlooding && reportBuckets.take(bucketName, REPORT_RATE, nowMs).ok) {
     reportOffence(c, peer, 'flooding')

@@ -2,20 +2,20 @@
 // Slow senders must not fill up the isolate's limit on requests in flight (load-shedding.ts), so
 // they have limits of their own.
 
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import {
   bodyDeadlineMs,
   PROMPT_BODY_MS,
   SlowBodies,
 } from '../../protocol/core/edge/rate-limit/load-shedder.ts'
-import type { EdgeContext } from '../core/feature.ts'
 import { addressToLimit, splitSubnet } from '../core/client-address.ts'
-import { addInFlight, removeInFlight, shedder } from './load-shedding.ts'
+import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
+import { addInFlight, removeInFlight, shedder } from './load-shedding.ts'
 
 /**
  * The size of the buffer for each read. It is allocated before the data arrives, so a request can

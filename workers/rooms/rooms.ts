@@ -4,18 +4,18 @@
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PASSWORD_TAG_PATTERN, roomObjectName } from '../../protocol/core/base/names.ts'
+import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { encodeOrigin, GROUP_PREFIX, toGridCell } from '../../protocol/rooms/origin.ts'
 import {
   JOIN_HEADER,
   NEW_PASS_HEADER,
   REGION_HEADER,
 } from '../../protocol/rooms/upgrade-headers.ts'
-import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, RoomStub, Routes } from '../core/feature.ts'
-import { getCfProperties, getRequestRegion } from '../routing/region.ts'
 import * as s from '../core/schema.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
+import { getCfProperties, getRequestRegion } from '../routing/region.ts'
 
 const UNKNOWN_PROVIDER = 0
 

@@ -9,8 +9,9 @@ import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { findSettingProblems, memoized } from '../../protocol/core/edge/settings/setting-types.ts'
-import { markLocal } from '../core/access/credentials.ts'
 import { completeAudit } from '../core/access/admin-token.ts'
+import { markLocal } from '../core/access/credentials.ts'
+import { missingBindingAdvice, refuseDisabled, refuseUnlistedNetwork } from '../core/enabled.ts'
 import type {
   Authorize,
   EdgeContext,
@@ -22,18 +23,13 @@ import type {
 } from '../core/feature.ts'
 import { firstRefusal } from '../core/feature-hooks.ts'
 import { ensureIsolateStarted } from '../core/metrics/counters.ts'
-import {
-  missingBindingAdvice,
-  refuseDisabled,
-  refuseUnlistedNetwork,
-} from '../core/enabled.ts'
+import { isUpgrade, refuse, setRefusalStyle } from '../core/refusal.ts'
+import { settings, turnProblem } from '../core/settings.ts'
 import { shedEarly, shedLoad } from '../rate-limit/load-shedding.ts'
 import { checkRates } from '../rate-limit/rate-limit.ts'
-import { checkRequest } from './request-filter.ts'
-import { isUpgrade, refuse, setRefusalStyle } from '../core/refusal.ts'
-import { errorResponse, refuseUnrouted, responseHeaders } from './responses.ts'
 import { getRoutePattern, meterRequests } from './metrics.ts'
-import { settings, turnProblem } from '../core/settings.ts'
+import { checkRequest } from './request-filter.ts'
+import { errorResponse, refuseUnrouted, responseHeaders } from './responses.ts'
 import { checkRoute } from './validation.ts'
 import { type EdgeWorker, isRehearsal, warmUp } from './warm-up.ts'
 

@@ -12,9 +12,9 @@ import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../core/feature.ts'
 import { ensureIsolateStarted } from '../core/metrics/counters.ts'
+import * as s from '../core/schema.ts'
 import { shedder } from '../rate-limit/load-shedding.ts'
 import { ADMIN_ERRORS } from './openapi.ts'
-import * as s from '../core/schema.ts'
 
 const SHEDDING_REASONS = {
   'in-flight': 'too many requests are in flight',

@@ -16,12 +16,6 @@ import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
 import { counters, ensureIsolateStarted } from '../core/metrics/counters.ts'
 import { log } from '../core/metrics/log.ts'
-import {
-  createBindingMeter,
-  getBreakers,
-  objectClasses,
-  registerObjectClass,
-} from './object-calls.ts'
 import { type Labels, labels, MetricsPage, NO_LABELS } from '../core/metrics/prometheus.ts'
 import {
   createMeter,
@@ -29,11 +23,17 @@ import {
   type RequestMeter,
   type TraceSettings,
 } from '../core/metrics/request-meter.ts'
-import { shedder } from '../rate-limit/load-shedding.ts'
-import { METHODS } from './request-filter.ts'
 import { isUpgrade, wasRefused } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import type { Settings } from '../core/settings.ts'
+import { shedder } from '../rate-limit/load-shedding.ts'
+import {
+  createBindingMeter,
+  getBreakers,
+  objectClasses,
+  registerObjectClass,
+} from './object-calls.ts'
+import { METHODS } from './request-filter.ts'
 
 /** The route label for requests that match no route. */
 const NO_ROUTE = 'none'

@@ -15,7 +15,6 @@ import {
 } from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { TRACE_HEADER } from '../../protocol/core/edge/trace.ts'
 import type { Env, Namespace } from '../core/feature.ts'
-import { Unavailable } from '../core/refusal.ts'
 import {
   countCall,
   counters,
@@ -24,6 +23,7 @@ import {
   startCallSeries,
 } from '../core/metrics/counters.ts'
 import type { RequestMeter, TracedCall } from '../core/metrics/request-meter.ts'
+import { Unavailable } from '../core/refusal.ts'
 
 const METER = Symbol('meter')
 type MeteredEnv = Env & { readonly [METER]: RequestMeter }

@@ -4,10 +4,10 @@
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../protocol/core/edge/settings/filter-lists.ts'
 import { getLocalAccess } from '../core/access/credentials.ts'
+import { isOwnOrigin } from '../core/access/own-origin.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { getCfProperties } from './region.ts'
-import { isOwnOrigin } from '../core/access/own-origin.ts'
 
 export const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 

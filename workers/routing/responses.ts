@@ -5,9 +5,9 @@ import type { Hono, MiddlewareHandler, Next } from 'hono'
 import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { EdgeContext, EdgeHonoEnv, Env } from '../core/feature.ts'
-import { METHODS } from './request-filter.ts'
 import { isUpgrade, Misconfigured, refuse, Unavailable } from '../core/refusal.ts'
 import { settingsIfValid } from '../core/settings.ts'
+import { METHODS } from './request-filter.ts'
 
 // ---- headers ------------------------------------------------------------------------------------
 

@@ -12,22 +12,12 @@ import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import type { Pass } from '../../protocol/core/admission/pass.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { isViewOpen, refuseUnlessAdmin } from '../core/access/admin-token.ts'
-import { hashText } from '../core/edge-keys.ts'
 import {
   type AuthenticatedPeer,
   authenticateRequest,
   authenticateSocket,
 } from '../bootstrap/authentication.ts'
-import { getPayer } from '../core/budget.ts'
-import type { EdgeContext, PeerRule, Route, ThirdPartyRule } from '../core/feature.ts'
-import { findBan, findRevocation } from '../core/feature-hooks.ts'
-import { counters } from '../core/metrics/counters.ts'
-import { NO_LABELS } from '../core/metrics/prometheus.ts'
-import { hashAddress } from '../core/client-address.ts'
-import { findUnlistedNetwork } from '../core/enabled.ts'
-import { takePeerToken } from '../rate-limit/rate-limit.ts'
-import { type RequestRefusal, refuseWith } from '../core/refusal.ts'
+import { isViewOpen, refuseUnlessAdmin } from '../core/access/admin-token.ts'
 import {
   accessMode,
   Denial,
@@ -38,6 +28,16 @@ import {
 } from '../core/access/authorization.ts'
 import { readPeerCredentials } from '../core/access/credentials.ts'
 import { admitServer } from '../core/access/server-credential.ts'
+import { getPayer } from '../core/budget.ts'
+import { hashAddress } from '../core/client-address.ts'
+import { hashText } from '../core/edge-keys.ts'
+import { findUnlistedNetwork } from '../core/enabled.ts'
+import type { EdgeContext, PeerRule, Route, ThirdPartyRule } from '../core/feature.ts'
+import { findBan, findRevocation } from '../core/feature-hooks.ts'
+import { counters } from '../core/metrics/counters.ts'
+import { NO_LABELS } from '../core/metrics/prometheus.ts'
+import { type RequestRefusal, refuseWith } from '../core/refusal.ts'
+import { takePeerToken } from '../rate-limit/rate-limit.ts'
 
 /**
  * Returns a refusal if access is denied. If access is granted, returns undefined and records the

@@ -16,7 +16,6 @@ import { keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse, wasRefused } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from './validation.ts'
 import {
   type InboxMessage,
   streamRefusal,
@@ -24,6 +23,7 @@ import {
   type TunnelHost,
   type Upgrade,
 } from './tunnel.ts'
+import { getBody } from './validation.ts'
 
 /**
  * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers,

@@ -7,11 +7,11 @@
 
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
-import { checkAccess } from './route-access.ts'
 import type { EdgeContext, Route } from '../core/feature.ts'
-import { readBody } from '../rate-limit/read-body.ts'
 import { isUpgrade, refuse } from '../core/refusal.ts'
 import { JSON_TYPE, networkName, OCTETS, type Schema } from '../core/schema.ts'
+import { readBody } from '../rate-limit/read-body.ts'
+import { checkAccess } from './route-access.ts'
 
 /** Returns a refusal unless the request may reach the handler. */
 export async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {

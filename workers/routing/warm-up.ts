@@ -21,15 +21,15 @@ import {
 import { makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/parsing.ts'
-import { joinSubprotocols } from '../../protocol/rooms/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { joinSubprotocols } from '../../protocol/rooms/upgrade-headers.ts'
+import { issuePass } from '../bootstrap/passes.ts'
 import { getKeyRing, hash } from '../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, EdgeHonoEnv, Env } from '../core/feature.ts'
 import { admitNewPeer } from '../core/feature-hooks.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { resetCountersAndBreakers } from './object-calls.ts'
-import { issuePass } from '../bootstrap/passes.ts'
 import { settingsIfValid } from '../core/settings.ts'
+import { resetCountersAndBreakers } from './object-calls.ts'
 
 export interface EdgeWorker {
   fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response>

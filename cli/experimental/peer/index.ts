@@ -2,12 +2,16 @@
 
 import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type MappingStatus, nodeStatus } from '../../../client/features/node/index.ts'
-import { type AlwaysOnPeer, type PeerOptions, startPeer } from '../../../client/experimental/peer/index.ts'
+import {
+  type AlwaysOnPeer,
+  type PeerOptions,
+  startPeer,
+} from '../../../client/experimental/peer/index.ts'
 import { MB } from '../../../client/experimental/peer/limits.ts'
+import { type MappingStatus, nodeStatus } from '../../../client/features/node/index.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { CommandError, helpHint, say } from '../../terminal.ts'
 import { stopSignal } from '../../stop-signal.ts'
+import { CommandError, helpHint, say } from '../../terminal.ts'
 
 type NumberFlag = 'upload-kbps' | 'download-kbps' | 'disk-mb' | 'port'
 type TextFlag = 'hop-layer' | 'gateway' | 'network' | 'identity' | 'directory' | 'token-file'

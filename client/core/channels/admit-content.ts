@@ -1,7 +1,7 @@
 // Decides whether a room accepts a stream or a call from an endpoint.
 
-import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import type { Fields, RoomPeer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 

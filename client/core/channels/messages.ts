@@ -10,9 +10,9 @@ import {
   PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
-import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import type { Contact, Schema, SendOptions, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { isThenable, report } from '../base/listeners.ts'

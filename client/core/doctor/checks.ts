@@ -1,6 +1,7 @@
-// The doctor finds out why peers cannot connect. These are its checks, which both `npx waypost
-// doctor` (cli/features/doctor/index.ts) and the dashboard (dashboard/doctor) run and then render. They are
-// in the core so that they work without any feature. Applications never load them.
+// The doctor finds out why peers cannot connect. These are its checks, which both
+// `npx waypost doctor` (cli/features/doctor/index.ts) and the dashboard (dashboard/doctor) run and
+// then render. They are in the core so that they work without any feature. Applications never load
+// them.
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
@@ -9,7 +10,6 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
 import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import type { BootstrapResponse } from '../../../protocol/core/edge/bootstrap.ts'
-import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
@@ -18,6 +18,7 @@ import {
   SUBPROTOCOL,
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { openParts } from '../client-parts.ts'
 import { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'

@@ -14,12 +14,12 @@ import type {
   SocketEnd,
   SocketState,
 } from '../../../protocol/core/reconnecting-socket/types.ts'
-import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PONG,
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/platform.ts'

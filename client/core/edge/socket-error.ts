@@ -3,8 +3,8 @@
 import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
-import type { EndReason } from '../../../protocol/rooms/client/machine.ts'
 import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
+import type { EndReason } from '../../../protocol/rooms/client/machine.ts'
 
 export type SocketOutcome = 'accepted' | FailedOutcome
 

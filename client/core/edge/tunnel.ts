@@ -27,7 +27,7 @@ import { CLOSE_NORMAL, CLOSE_RECONNECTING } from '../../../protocol/core/wire/fr
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/platform.ts'
-import { readEdgeError, type RequestTarget } from './edge-client.ts'
+import { type RequestTarget, readEdgeError } from './edge-client.ts'
 
 interface WebSocketWatch {
   /** Resolves to true if a WebSocket gets through. It never rejects. */

@@ -19,16 +19,16 @@ import type { StorageCrypto } from '../../../protocol/core/identity/storage/pass
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
 import { type ClientHandle, getClientHandle } from '../client-handle.ts'
-import { allowsOfflineStart, awaitAnswer } from '../login/login-handler.ts'
-import type { FirstRequest } from '../login/login-request.ts'
 import { watchIdentityEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database/database.ts'
 import { encryptedStorage } from '../identity/database/encrypted-storage.ts'
-import { formatUser, parseUser, toIdentityName } from '../login/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/database/indexeddb.ts'
 import { isOutdated, storageOfKey } from '../identity/key-storage.ts'
 import { openSuite } from '../identity/open-suite.ts'
 import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
+import { formatUser, parseUser, toIdentityName } from '../login/identity-name.ts'
+import { allowsOfflineStart, awaitAnswer } from '../login/login-handler.ts'
+import type { FirstRequest } from '../login/login-request.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']

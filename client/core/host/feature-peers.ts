@@ -2,13 +2,13 @@
 // other peers. Each message is tagged with the feature's name, and travels over the client's links.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { requestAbsenceNotice } from '../../../protocol/core/wire/feature-absence.ts'
 import {
   encodeFeatureMessage,
   tryDecodeFeatureMessage,
 } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import type { WaypostClient } from '../client.ts'
 import type { Links } from '../link/links.ts'

@@ -2,14 +2,14 @@
 // use these measurements, and so does the code that reports metrics to the edge.
 
 import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
-import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
+import type { RoomConnection } from '../../rooms/room-connection.ts'
 import type { Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import type { PeerId } from '../base/endpoint.ts'
 import type { WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { RoomConnection } from '../../rooms/room-connection.ts'
 
 export interface RoomLinks {
   readonly name: string

@@ -11,6 +11,15 @@ import { keepTrying } from '../base/keep-trying.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { WaypostClient } from '../client.ts'
 import { getClientHandle } from '../client-handle.ts'
+import { identitiesIn, markOutdated } from '../identity/identity-manager.ts'
+import type { Storage } from '../identity/storage.ts'
+import {
+  formatUser,
+  fromIdentityName,
+  type NetworkUser,
+  parseUser,
+  toIdentityName,
+} from '../login/identity-name.ts'
 import {
   allowsOfflineStart,
   awaitAnswer,
@@ -25,15 +34,6 @@ import {
   sendFirstRequest,
 } from '../login/login-request.ts'
 import { LoginSession, requireSecret, signedOutError } from '../login/login-session.ts'
-import { identitiesIn, markOutdated } from '../identity/identity-manager.ts'
-import {
-  formatUser,
-  fromIdentityName,
-  type NetworkUser,
-  parseUser,
-  toIdentityName,
-} from '../login/identity-name.ts'
-import type { Storage } from '../identity/storage.ts'
 
 interface LoginOptions extends ClientOptions {
   /** The folder in which identities are stored. `waypost/node` sets it. */

@@ -4,17 +4,13 @@
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { JOIN_WITHIN_MS } from '../../../protocol/rooms/client/limits.ts'
-import type {
-  EndReason,
-  RoomEvent,
-  RoomEventOf,
-} from '../../../protocol/rooms/client/machine.ts'
+import type { EndReason, RoomEvent, RoomEventOf } from '../../../protocol/rooms/client/machine.ts'
 import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
+import { ActiveRoom } from '../../rooms/active-room.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import { ActiveRoom } from '../../rooms/active-room.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /**

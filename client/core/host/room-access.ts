@@ -3,14 +3,14 @@
 //
 // A member is an `Endpoint`, and a `RoomPeer` is the object that the application sees for it.
 
-import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
+import { getOpenRoom } from '../../rooms/open-room.ts'
+import type { RoomView } from '../../rooms/room-view.ts'
 import type { Fields, ReadyWaypost, Room, RoomPeer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { admitContent } from '../channels/admit-content.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import { getOpenRoom } from '../../rooms/open-room.ts'
-import type { RoomView } from '../../rooms/room-view.ts'
 
 /** Refers to one stay in a room. It does not follow a later join of the same name. */
 export interface RoomAccess {

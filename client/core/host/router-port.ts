@@ -2,6 +2,7 @@
 // Mail uses this port to deliver what it has fetched from a mailbox, and to reach peers that are
 // online.
 
+import { BLOCKED_PREFIX } from '../../rooms/blocked-peers.ts'
 import type { Via } from '../api.ts'
 import type { PeerId } from '../base/endpoint.ts'
 import { rejectAndCount } from '../channels/messages.ts'
@@ -9,7 +10,6 @@ import type { WaypostClient } from '../client.ts'
 import type { MessageParties, RouterPort } from '../extensions.ts'
 import { decodeOrReject, isForClientChannel } from '../incoming.ts'
 import type { Handling } from '../link/handling.ts'
-import { BLOCKED_PREFIX } from '../../rooms/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {
   const { sender, channels } = client

@@ -24,8 +24,8 @@ import { requireSubtle } from '../base/platform.ts'
 import type { Database, Device, StoredIdentity } from './database/database.ts'
 import { encryptedStorage } from './database/encrypted-storage.ts'
 import { browserDevice } from './database/indexeddb.ts'
-import { openSuite } from './open-suite.ts'
 import { nodeDevice } from './database/sqlite.ts'
+import { openSuite } from './open-suite.ts'
 import type { Storage } from './storage.ts'
 
 /** Where an identity is stored, and how to open it. */

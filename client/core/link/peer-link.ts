@@ -21,12 +21,12 @@ import {
   type Received,
 } from '../../../protocol/core/link/machine.ts'
 import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
-import type { Departure, MemberAccess } from '../../../protocol/rooms/client/roster.ts'
 import {
   type DeclineReason,
   type Rejection,
   SERVICE_SIGNAL,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Departure, MemberAccess } from '../../../protocol/rooms/client/roster.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'

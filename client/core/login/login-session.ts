@@ -15,12 +15,12 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import { leaseClockMs } from '../base/clock.ts'
-import { formatUser, type NetworkUser } from './identity-name.ts'
-import type { Login, NextSecrets } from '../identity/open-identity.ts'
 import type { TokenProvider } from '../edge/edge-client.ts'
+import { toPassSuffix } from '../edge/tokens.ts'
+import type { Login, NextSecrets } from '../identity/open-identity.ts'
+import { formatUser, type NetworkUser } from './identity-name.ts'
 import { callLoginHandler, type LoginAnswer } from './login-handler.ts'
 import type { Auth } from './login-request.ts'
-import { toPassSuffix } from '../edge/tokens.ts'
 
 /**
  * For how long new sockets reuse a token. It is less than five minutes, because the edge refuses an

@@ -29,7 +29,6 @@ import {
   recordExpiryMs,
   refusal,
 } from '../../../protocol/dht/types.ts'
-import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
 import {
   type FeatureHost,
   getFeatureHost,
@@ -38,6 +37,7 @@ import {
   type Waypost,
 } from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
+import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
 import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
 import {
   providedKeyToItem,

@@ -4,7 +4,6 @@
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import {
   type DiscoveryEffect,
@@ -12,7 +11,7 @@ import {
   DiscoveryMachine,
 } from '../../../protocol/dht/mesh/discovery/machine.ts'
 import { type RoomPrefix, toRoomName } from '../../../protocol/dht/mesh/discovery/rooms.ts'
-import type { Holder, HolderListener } from '../../features/connections/index.ts'
+import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
 import {
   type Endpoint,
   type FeatureHost,
@@ -23,6 +22,7 @@ import {
   setAlarm,
 } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
+import type { Holder, HolderListener } from '../../features/connections/index.ts'
 import { type LocalNode, MEMBER_METADATA } from './node-id.ts'
 
 /** A new link is released if the peer has not sent its mesh hello within this time. */

@@ -3,11 +3,11 @@
 // All devices of a member share its key, so two of them could sign conflicting votes. A member list
 // therefore names one device for each *validator*, which is a member who votes.
 
-import { ORIGINAL_DEVICE } from '../../../protocol/experimental/agreement/epoch.ts'
-import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
+import { ORIGINAL_DEVICE } from '../../../protocol/experimental/agreement/epoch.ts'
+import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import type { Endpoint, FeatureHost } from '../../core/index.ts'
 import { getUsers } from '../../features/users/index.ts'
 

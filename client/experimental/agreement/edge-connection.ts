@@ -3,7 +3,14 @@
 // class founds the agreement if the edge has none, and otherwise checks that it is the expected
 // one. Only then does it pass on the edge's messages.
 
-import { isSignedFor, roomHash } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { FRAME, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  isSignedFor,
+  roomHash,
+} from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import {
   decodeProposal,
   encodeMessage,
@@ -14,10 +21,6 @@ import { AGREEMENT_PING_MS } from '../../../protocol/experimental/agreement/limi
 import { agreementObjectName } from '../../../protocol/experimental/agreement/log-object.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { FRAME, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import type { FeatureHost, FeatureSocket, Resource } from '../../core/index.ts'
 import type { AgreementEvents, AgreementOptions } from './api.ts'
 import {

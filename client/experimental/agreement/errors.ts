@@ -1,8 +1,8 @@
 // The errors with which an agreement rejects a proposal, or reports a problem.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Objection } from '../../../protocol/experimental/agreement/ledger.ts'
 import type { AnswerCounts } from '../../../protocol/experimental/agreement/member/answers.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
 /** How many peers an error message lists by their ids. */
 const NAMED_PEERS_MAX = 3

@@ -2,10 +2,14 @@
 // names the edge and the first members, and its hash is the agreement's id. The first client to
 // open a room's agreement signs it. For the agreement of a whole network, the edge does.
 
-import { signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
-import { Epoch, foundingEdgeId, foundingValue } from '../../../protocol/experimental/agreement/epoch.ts'
-import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import {
+  Epoch,
+  foundingEdgeId,
+  foundingValue,
+} from '../../../protocol/experimental/agreement/epoch.ts'
+import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import type { AgreementOptions } from './api.ts'
 import { matchesMembers, type ResolvedMembership } from './members.ts'

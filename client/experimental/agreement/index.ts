@@ -4,9 +4,9 @@
 // `openAgreement` validates the options and returns a handle. All handles for the same room share
 // one `SharedAgreement` (shared-agreement.ts), which does the work.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { checkProof } from '../../../protocol/experimental/agreement/crypto/proofs.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   checkOptions,
   type FeatureHost,

@@ -7,13 +7,16 @@
 // - Keys that begin with `waypost/` belong to other features, such as the DAG.
 // - In a network's agreement, `supernodes` lists the peers that are preferred as hubs.
 
-import { isHousekeepingKey, isRuleKey } from '../../../protocol/experimental/agreement/keys.ts'
-import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
-import { RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../../protocol/experimental/agreement/limits.ts'
-import { encodeValue } from '../../../protocol/experimental/agreement/values.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { isHousekeepingKey, isRuleKey } from '../../../protocol/experimental/agreement/keys.ts'
+import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
+import {
+  RULE_VALUE_BYTES_MAX,
+  VALUE_BYTES_MAX,
+} from '../../../protocol/experimental/agreement/limits.ts'
+import { encodeValue } from '../../../protocol/experimental/agreement/values.ts'
 import { objectionError } from './errors.ts'
 
 const KEY_BYTES_MAX = 255

@@ -5,11 +5,14 @@
 // Tabs with the same identity share this storage and one signing key, so only the tab that holds
 // the *tab lock* may vote.
 
-import { decodeMessage, encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
-import type { VotingRecord } from '../../../protocol/experimental/agreement/member/types.ts'
-import type { Certificate } from '../../../protocol/experimental/agreement/types.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import {
+  decodeMessage,
+  encodeMessage,
+} from '../../../protocol/experimental/agreement/crypto/wire.ts'
+import type { VotingRecord } from '../../../protocol/experimental/agreement/member/types.ts'
+import type { Certificate } from '../../../protocol/experimental/agreement/types.ts'
 import { type FeatureHost, type Storage, storageBelow } from '../../core/index.ts'
 
 /**

@@ -1,20 +1,28 @@
-// Runs the member machine (protocol/experimental/agreement/member), which follows an agreement's decisions and
-// votes on proposals. This class verifies incoming messages for the machine, signs its votes, and
-// stores its state. Each of those steps must finish before the next begins, so they run as tasks in
-// one queue. In particular, a vote is sent only once it is in the stored *voting record*, which
-// keeps us from contradicting it after a reload. A *certificate* holds the votes of a decision.
+// Runs the member machine (protocol/experimental/agreement/member), which follows an agreement's
+// decisions and votes on proposals. This class verifies incoming messages for the machine, signs
+// its votes, and stores its state. Each of those steps must finish before the next begins, so they
+// run as tasks in one queue. In particular, a vote is sent only once it is in the stored *voting
+// record*, which keeps us from contradicting it after a reload. A *certificate* holds the votes of
+// a decision.
 //
 // Several tabs and devices can share one identity, but only one of them may sign its votes. The
 // agreement names the device, and among that device's tabs a lock in storage, the *tab lock*, picks
 // one. The others only follow the decisions.
 
-import { checkMessage, signBallot } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import {
+  checkMessage,
+  signBallot,
+} from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../../protocol/experimental/agreement/limits.ts'
 import type { AnswerCounts } from '../../../protocol/experimental/agreement/member/answers.ts'
 import { MemberMachine } from '../../../protocol/experimental/agreement/member/machine.ts'
-import type { MemberEffect, MemberInput } from '../../../protocol/experimental/agreement/member/types.ts'
+import type {
+  MemberEffect,
+  MemberInput,
+} from '../../../protocol/experimental/agreement/member/types.ts'
 import {
   type Ballot,
   type Certificate,
@@ -24,7 +32,6 @@ import {
   type SignedProposal,
   VALIDATORS,
 } from '../../../protocol/experimental/agreement/types.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../../core/index.ts'
 import { Participation } from './consensus-counts.ts'
 import { MemberStore } from './member-store.ts'

@@ -1,11 +1,11 @@
 // Checks the lists of members that the application passes to an agreement, and turns them into the
 // sorted peer ids that a proposal holds. *Validators* are the members who vote.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { MEMBERS_MAX, VALIDATORS_MAX } from '../../../protocol/experimental/agreement/limits.ts'
 import { sortPeers } from '../../../protocol/experimental/agreement/peer-order.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../../core/index.ts'
 import { getUsers } from '../../features/users/index.ts'
 import type { MemberList } from './api.ts'

@@ -1,12 +1,12 @@
 // Signs and submits this client's proposals in an agreement, and settles each call once the members
 // have decided or refused its proposal.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import { withdrawalKey } from '../../../protocol/experimental/agreement/keys.ts'
 import type { Objection } from '../../../protocol/experimental/agreement/ledger.ts'
 import { OPEN_PROPOSALS_MAX } from '../../../protocol/experimental/agreement/limits.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type CallOptions, type FeatureHost, nowMs, within } from '../../core/index.ts'
 import type { Decision } from './api.ts'
 import { getConsensusCounts } from './consensus-counts.ts'

@@ -2,15 +2,15 @@
 // from shared-agreement.ts: the room in which the members meet, and the decisions that the client
 // applies by itself. The members of a network meet in a hidden room.
 
+import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import { passwordTag } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
-import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import { configure } from '../../features/connections/index.ts'
 import { type ApplicationRoom, type Endpoint, type FeatureHost, meet } from '../../core/index.ts'
 import { getEdges, requireSubtle } from '../../core/internals.ts'
+import { configure } from '../../features/connections/index.ts'
 import type { Decision } from './api.ts'
 import { isPeerList } from './keys.ts'
 

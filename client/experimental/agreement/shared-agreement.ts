@@ -5,15 +5,15 @@
 // peers to `RunningMember` (member.ts), which votes, and turns its reports into events.
 // proposals.ts submits our proposals, and approvals.ts answers those of other members.
 
-import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
-import { kindOfKey } from '../../../protocol/experimental/agreement/keys.ts'
-import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
-import { EDGE, type SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
+import { kindOfKey } from '../../../protocol/experimental/agreement/keys.ts'
+import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
+import { EDGE, type SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
 import type { Endpoint, FeatureHost, OpenHandle, Resource } from '../../core/index.ts'
 import { getLinks, lockLostError } from '../../core/internals.ts'
 import { createAccess, registerAccess } from './access.ts'

@@ -1,10 +1,12 @@
 // Implements `compute.average`, which averages a vector with those of the other peers. The
-// averaging machine (protocol/experimental/compute/averaging) runs the rounds. This file passes it the calls,
-// frames and peer changes, and settles each call when its round ends.
+// averaging machine (protocol/experimental/compute/averaging) runs the rounds. This file passes it
+// the calls, frames and peer changes, and settles each call when its round ends.
 //
 // A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
 // different peers, are averaged together.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { viewAsBytes } from '../../../protocol/experimental/compute/averaging/compression.ts'
 import { Averaging } from '../../../protocol/experimental/compute/averaging/machine.ts'
 import type {
@@ -12,9 +14,10 @@ import type {
   AveragingInput,
   Vector,
 } from '../../../protocol/experimental/compute/averaging/types.ts'
-import { AVERAGE_ATTEMPTS_MAX, DATA_BYTES_MAX } from '../../../protocol/experimental/compute/limits.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import {
+  AVERAGE_ATTEMPTS_MAX,
+  DATA_BYTES_MAX,
+} from '../../../protocol/experimental/compute/limits.ts'
 import {
   checkOptions,
   type FeatureHost,

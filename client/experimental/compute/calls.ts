@@ -1,9 +1,9 @@
 // Argument checks and hash functions that all compute methods share.
 
-import type { Vector } from '../../../protocol/experimental/compute/averaging/types.ts'
-import { VALUE_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Vector } from '../../../protocol/experimental/compute/averaging/types.ts'
+import { VALUE_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import type { FeatureHost } from '../../core/index.ts'
 
 /**

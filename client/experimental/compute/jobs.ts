@@ -3,11 +3,11 @@
 // results. If the application names the job, its results are also saved, so that the job can resume
 // after a reload.
 
-import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
-import { DATA_BYTES_MAX, PEERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
+import { DATA_BYTES_MAX, PEERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../../core/index.ts'
 import type { ComputeEvents, MapOptions, ResultInfo } from './api.ts'
 import { checkCount } from './calls.ts'

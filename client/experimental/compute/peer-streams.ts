@@ -3,11 +3,16 @@
 // Different kinds of frame use different streams, so that a large vector does not hold up a
 // heartbeat. Each stream carries frames in one direction, and is opened on first use.
 
-import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  openStream,
+  type WaypostStream,
+} from '../../core/index.ts'
 import { type HeldLink, hold } from '../../features/connections/index.ts'
-import { type Endpoint, type FeatureHost, openStream, type WaypostStream } from '../../core/index.ts'
 import { FRAME_BYTES_MAX, writeFrame } from './stream-frames.ts'
 
 /** The streams that we open to each peer, and the bandwidth class of each. */

@@ -7,13 +7,17 @@
 // opened compute, it announces itself with a `response`, and later leaves with a `goodbye`.
 // Announcements are ordinary messages. All other frames go on streams (peer-streams.ts).
 
-import type { LinkQuality } from '../../../protocol/experimental/compute/averaging/types.ts'
-import { encodeFrame, type Frame } from '../../../protocol/experimental/compute/frames.ts'
-import { HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
-import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { LinkQuality } from '../../../protocol/experimental/compute/averaging/types.ts'
+import { encodeFrame, type Frame } from '../../../protocol/experimental/compute/frames.ts'
+import {
+  HEARTBEAT_MS,
+  PEERS_MAX,
+  WORKERS_MAX,
+} from '../../../protocol/experimental/compute/limits.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import {
   type ApplicationRoom,
   type Endpoint,

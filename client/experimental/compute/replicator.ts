@@ -2,9 +2,9 @@
 // saved, a *checkpoint*, so that it stays available after we leave. We send them `replicate` with
 // the hash of its content (its CID). Each downloads it (checkpoints.ts), and answers `replicated`.
 
-import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
 import type { Peers } from './peers.ts'
 
 /** How many other peers hold a checkpoint when `save` resolves. */

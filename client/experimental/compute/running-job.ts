@@ -1,15 +1,19 @@
 // Runs one call of `compute.map`, a *job* with one *task* for each input. The job machine
-// (protocol/experimental/compute/tasks) assigns the tasks to peers, and compares the results of the peers that
-// run the same task. This class sends the tasks, collects the accepted results, and calls the
-// application's callbacks.
+// (protocol/experimental/compute/tasks) assigns the tasks to peers, and compares the results of the
+// peers that run the same task. This class sends the tasks, collects the accepted results, and
+// calls the application's callbacks.
 
-import { type Frame, TRACE_ID_BYTES } from '../../../protocol/experimental/compute/frames.ts'
-import { JOB_IDLE_MS_MAX } from '../../../protocol/experimental/compute/limits.ts'
-import { Job } from '../../../protocol/experimental/compute/tasks/machine.ts'
-import type { JobEffect, JobFailure, JobInput } from '../../../protocol/experimental/compute/tasks/types.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../../protocol/core/base/machine-interface.ts'
+import { type Frame, TRACE_ID_BYTES } from '../../../protocol/experimental/compute/frames.ts'
+import { JOB_IDLE_MS_MAX } from '../../../protocol/experimental/compute/limits.ts'
+import { Job } from '../../../protocol/experimental/compute/tasks/machine.ts'
+import type {
+  JobEffect,
+  JobFailure,
+  JobInput,
+} from '../../../protocol/experimental/compute/tasks/types.ts'
 import { MachineRunner, type Resource } from '../../core/index.ts'
 import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
 import type { Peers } from './peers.ts'

@@ -1,10 +1,14 @@
 // Writes compute's frames to a stream, and reads them back. Each is prefixed with its length.
 
-import { encodeFrame, type Frame, tryDecodeFrame } from '../../../protocol/experimental/compute/frames.ts'
-import { DATA_BYTES_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
 import { FrameSplitter } from '../../../protocol/core/base/frame-splitter.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
+import {
+  encodeFrame,
+  type Frame,
+  tryDecodeFrame,
+} from '../../../protocol/experimental/compute/frames.ts'
+import { DATA_BYTES_MAX } from '../../../protocol/experimental/compute/limits.ts'
 
 /**
  * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the

@@ -1,6 +1,7 @@
 // Runs our own tasks and those of other peers in Web Workers or Node worker threads.
 // protocol/experimental/compute/worker-scheduler.ts decides which worker runs which task.
 
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import {
   type ReceivedTask,
   type SchedulerEffect,
@@ -8,7 +9,6 @@ import {
   type TaskOutcome,
   WorkerScheduler,
 } from '../../../protocol/experimental/compute/worker-scheduler.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { MachineRunner } from '../../core/index.ts'
 import type { NodeWorker } from './api.ts'
 import type { Peers } from './peers.ts'

@@ -1,8 +1,8 @@
 // `waypost/experimental/compute/worker`: runs tasks inside a Web Worker or a Node worker thread.
 // Peers name a task and send its input, never code.
 
-import { DATA_BYTES_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { DATA_BYTES_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import type { TaskRequest, WorkerMessage } from './worker-messages.ts'
 
 /**

@@ -4,7 +4,10 @@
 // them final in batches, so that everyone applies them in the same order. Each batch is one
 // decision of the agreement, and is called a *checkpoint*.
 
-export type { NetworkNode, TopologyChange } from '../../../protocol/experimental/dag/network-state.ts'
+export type {
+  NetworkNode,
+  TopologyChange,
+} from '../../../protocol/experimental/dag/network-state.ts'
 export type {
   Dag,
   DagEvents,

@@ -1,10 +1,10 @@
 // Opens the *network state*, a built-in DAG in which the members of an agreement record their
-// topology. protocol/experimental/dag/network-state.ts has its rules, and topology-reporter.ts appends what this
-// node observes.
+// topology. protocol/experimental/dag/network-state.ts has its rules, and topology-reporter.ts
+// appends what this node observes.
 
 import { applyChange, isValidChange } from '../../../protocol/experimental/dag/network-state.ts'
-import { getAgreementAccess } from '../agreement/index.ts'
 import { type CallOptions, checkOptions, getFeatureHost } from '../../core/index.ts'
+import { getAgreementAccess } from '../agreement/index.ts'
 import type { NetworkState, NetworkStateOptions } from './api.ts'
 import { type AnyAgreement, openDag } from './open-dag.ts'
 import { TopologyReporter } from './topology-reporter.ts'

@@ -2,9 +2,8 @@
 // with its own listeners and `close`. All handles for the same DAG share one `SharedDag`
 // (shared-dag.ts), which does the work.
 
-import { changesMembership } from '../../../protocol/experimental/agreement/keys.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { type Agreement, getAgreementAccess } from '../agreement/index.ts'
+import { changesMembership } from '../../../protocol/experimental/agreement/keys.ts'
 import {
   checkDuration,
   checkOptions,
@@ -13,6 +12,7 @@ import {
   type OpenHandle,
   openHandle,
 } from '../../core/index.ts'
+import { type Agreement, getAgreementAccess } from '../agreement/index.ts'
 import type { Dag, DagEvents, DagOptions } from './api.ts'
 import { SharedDag } from './shared-dag.ts'
 

@@ -1,8 +1,9 @@
 // A DAG that this client has open: a graph of changes that all members apply in the same order.
 // They settle that order by voting in an *agreement*, where each DAG has one reserved key.
 //
-// This class runs the DAG machine (protocol/experimental/dag), and connects it to the agreement. messenger.ts
-// carries the machine's messages, store.ts keeps its state, and appender.ts signs our vertices.
+// This class runs the DAG machine (protocol/experimental/dag), and connects it to the agreement.
+// messenger.ts carries the machine's messages, store.ts keeps its state, and appender.ts signs our
+// vertices.
 //
 // A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
@@ -11,7 +12,6 @@ import { type Batch, copyData } from '../../../protocol/experimental/dag/batch.t
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { DagMachine } from '../../../protocol/experimental/dag/machine.ts'
 import type { DagEffect, DagInput } from '../../../protocol/experimental/dag/types.ts'
-import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import {
   type CallOptions,
   type Endpoint,
@@ -20,6 +20,7 @@ import {
   MachineRunner,
   type Resource,
 } from '../../core/index.ts'
+import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import type { DagEvents, DagOptions, FinalVertex } from './api.ts'
 import { Appender } from './appender.ts'
 import { ApplicationRules } from './application-rules.ts'

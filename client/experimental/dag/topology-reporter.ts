@@ -1,6 +1,7 @@
 // Reports this node's links to the *network state*, the shared log (a DAG) in which the members of
 // an agreement record their topology. Every second, it compares the agreed state with what this
-// node observes, and appends the differences. protocol/experimental/dag/network-state.ts has the rules.
+// node observes, and appends the differences. protocol/experimental/dag/network-state.ts has the
+// rules.
 //
 // A node is a member, whose tabs and devices are its *endpoints*. *Validators* are members who
 // vote.
@@ -13,9 +14,9 @@ import {
   type Observation,
   type TopologyChange,
 } from '../../../protocol/experimental/dag/network-state.ts'
-import type { AgreementAccess } from '../agreement/index.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
+import type { AgreementAccess } from '../agreement/index.ts'
 import type { Dag } from './api.ts'
 
 const REPORT_INTERVAL_MS = 1_000

@@ -9,8 +9,8 @@ import * as t from '../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Batch } from '../../../protocol/experimental/dag/batch.ts'
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'
-import { type Decision, verifyDecision } from '../agreement/index.ts'
 import { openSuite } from '../../core/internals.ts'
+import { type Decision, verifyDecision } from '../agreement/index.ts'
 import type { FinalVertex, VerifiedVertex, Vertex } from './api.ts'
 
 /** Returns the key under which the agreement decides the batches of a DAG. */

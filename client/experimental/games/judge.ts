@@ -6,7 +6,6 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { isLaterTerm } from '../../../protocol/features/documents/host-writes.ts'
 import {
   addNewFields,
   assignSeats,
@@ -20,6 +19,7 @@ import {
   toStoredState,
   type Version,
 } from '../../../protocol/experimental/games/game.ts'
+import { isLaterTerm } from '../../../protocol/features/documents/host-writes.ts'
 import {
   type Alarm,
   type Fields,

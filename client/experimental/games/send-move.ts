@@ -9,7 +9,12 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
-import { includesVersion, isVersion, type StoredState, termOf } from '../../../protocol/experimental/games/game.ts'
+import {
+  includesVersion,
+  isVersion,
+  type StoredState,
+  termOf,
+} from '../../../protocol/experimental/games/game.ts'
 import { type Alarm, nowMs, setAlarm } from '../../core/index.ts'
 import {
   type DoneReply,

@@ -1,8 +1,8 @@
 // In peer exchange, connected peers tell each other about the other peers and edges that they know.
 // Peers are described by their *announcements*, which are records that they have signed. This file
-// runs the machine that decides what to ask and answer (protocol/experimental/peer-exchange/). It carries the
-// machine's messages and verifies announcements. It also saves the edges that peers recommend, so
-// that we can fail over to them (referred-edges.ts).
+// runs the machine that decides what to ask and answer (protocol/experimental/peer-exchange/). It
+// carries the machine's messages and verifies announcements. It also saves the edges that peers
+// recommend, so that we can fail over to them (referred-edges.ts).
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'

@@ -1,8 +1,8 @@
 // The types of `waypost/experimental/peer`.
 
 import type { Closable, PeerId, ReadyWaypost } from '../../core/index.ts'
-import type { PrivateRoutesOptions } from '../private/index.ts'
 import type { NodeOptions } from '../../features/node/index.ts'
+import type { PrivateRoutesOptions } from '../private/index.ts'
 
 /**
  * Options of an always-on peer. `identity` defaults to 'peer', so the peer keeps its id across

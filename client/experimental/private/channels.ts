@@ -7,8 +7,14 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeMessage } from '../../../protocol/core/channels/messages.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { PrivateAddress } from '../../../protocol/experimental/private/address.ts'
-import { BODY_ID_BYTES, type EnvelopeBody } from '../../../protocol/experimental/private/crypto/envelope.ts'
-import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TIMEOUT_TICKS } from '../../../protocol/experimental/private/limits.ts'
+import {
+  BODY_ID_BYTES,
+  type EnvelopeBody,
+} from '../../../protocol/experimental/private/crypto/envelope.ts'
+import {
+  PRIVATE_MESSAGE_BYTES_MAX,
+  SEND_TIMEOUT_TICKS,
+} from '../../../protocol/experimental/private/limits.ts'
 import {
   type ChannelOptions,
   type Contact,

@@ -2,7 +2,11 @@
 // begins. They therefore use the edge's clock. This class estimates that clock from the responses
 // that directory.ts polls, and runs periodic work.
 
-import { type FeatureHost, nowMs as localNowMs, setAlarm as setLocalAlarm } from '../../core/index.ts'
+import {
+  type FeatureHost,
+  nowMs as localNowMs,
+  setAlarm as setLocalAlarm,
+} from '../../core/index.ts'
 import type { Time } from '../../core/internals.ts'
 
 export class EdgeClock {

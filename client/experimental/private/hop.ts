@@ -1,6 +1,6 @@
-// Makes this client a hop of private routes. It runs the hop machine (protocol/experimental/private/hop), and
-// maintains the hop's links and its entry in the edge's directory of hops. Only clients that act as
-// hops load this module.
+// Makes this client a hop of private routes. It runs the hop machine
+// (protocol/experimental/private/hop), and maintains the hop's links and its entry in the edge's
+// directory of hops. Only clients that act as hops load this module.
 //
 // A hop forwards other users' fixed-size packets (*cells*) in the entry, middle or delivery layer.
 // Time is counted in *ticks* of a few seconds.

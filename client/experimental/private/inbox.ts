@@ -6,8 +6,11 @@
 // that have waited in our mailbox.
 
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import {
+  type EnvelopeBody,
+  openPrivateEnvelope,
+} from '../../../protocol/experimental/private/crypto/envelope.ts'
 import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
-import { type EnvelopeBody, openPrivateEnvelope } from '../../../protocol/experimental/private/crypto/envelope.ts'
 import type { Via } from '../../core/index.ts'
 import type { RoutesContext } from './context.ts'
 import { messageKey, type SeenMessages } from './seen-messages.ts'

@@ -4,7 +4,10 @@
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { type PrivateAddress, tryDecodeAddress } from '../../../protocol/experimental/private/address.ts'
+import {
+  type PrivateAddress,
+  tryDecodeAddress,
+} from '../../../protocol/experimental/private/address.ts'
 import type { Contact, To } from '../../core/index.ts'
 import type { AddressBook } from './address-book.ts'
 

@@ -4,6 +4,18 @@
 
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import type { PrivateAddress } from '../../../protocol/experimental/private/address.ts'
+import { type Payload, sealBoxes } from '../../../protocol/experimental/private/crypto/boxes.ts'
+import {
+  type EnvelopeBody,
+  sealPrivateEnvelope,
+} from '../../../protocol/experimental/private/crypto/envelope.ts'
+import { confirmationId } from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
+import type {
+  CellOrder,
+  ItemCargo,
+  ItemKind,
+} from '../../../protocol/experimental/private/sender/types.ts'
 import {
   accessMac,
   envelopeHash,
@@ -12,11 +24,6 @@ import {
 } from '../../../protocol/mail/crypto/put-proof.ts'
 import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
 import { encodePutRequest } from '../../../protocol/mail/put-request.ts'
-import type { PrivateAddress } from '../../../protocol/experimental/private/address.ts'
-import { type Payload, sealBoxes } from '../../../protocol/experimental/private/crypto/boxes.ts'
-import { type EnvelopeBody, sealPrivateEnvelope } from '../../../protocol/experimental/private/crypto/envelope.ts'
-import { confirmationId } from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
-import type { CellOrder, ItemCargo, ItemKind } from '../../../protocol/experimental/private/sender/types.ts'
 import type { RoutesContext } from './context.ts'
 
 const COVER: Payload = { kind: 'cover' }

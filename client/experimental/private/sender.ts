@@ -2,16 +2,23 @@
 // a middle and a delivery *hop*. In each *tick* of a few seconds we send one fixed-size packet, a
 // *cell*, whether or not we have a message.
 //
-// The sender machine (protocol/experimental/private/sender) chooses the hops and the content of each cell. This
-// file runs it, and tracks each message until the recipient or its mailbox has confirmed it.
+// The sender machine (protocol/experimental/private/sender) chooses the hops and the content of
+// each cell. This file runs it, and tracks each message until the recipient or its mailbox has
+// confirmed it.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { PrivateAddress } from '../../../protocol/experimental/private/address.ts'
-import { BODY_ID_BYTES, type EnvelopeBody } from '../../../protocol/experimental/private/crypto/envelope.ts'
-import { type EntryStatus, MAILBOX_SALT_BYTES } from '../../../protocol/experimental/private/frames.ts'
+import {
+  BODY_ID_BYTES,
+  type EnvelopeBody,
+} from '../../../protocol/experimental/private/crypto/envelope.ts'
+import {
+  type EntryStatus,
+  MAILBOX_SALT_BYTES,
+} from '../../../protocol/experimental/private/frames.ts'
 import {
   PRIVATE_OUTBOX_MAX,
   RETRY_TICKS,

@@ -7,7 +7,10 @@
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { type HopKey, readHopRecord } from '../../../protocol/experimental/private/crypto/hop-record.ts'
+import {
+  type HopKey,
+  readHopRecord,
+} from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import {
   type Hop,
   type HopList,

@@ -3,7 +3,6 @@
 'use client'
 
 import { useContext, useEffect } from 'react'
-import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
 import {
   type ChannelName,
   type DeclaredMessage,
@@ -14,6 +13,10 @@ import {
   type NameArgument,
   type Room,
 } from '../../core/index.ts'
+import { ClientContext, useClient } from '../../features/react/provider.ts'
+import { useFeatureHandle, waitUntilReady } from '../../features/react/use-handle.ts'
+import { useLatest, useSelected, useValue } from '../../features/react/values.ts'
+import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
 import type { Game, GameMove, GameOptions, GamePublishOptions } from '../games/index.ts'
 import type {
   HistoryMessage,
@@ -21,9 +24,6 @@ import type {
   MailHistoryOptions,
   SchemaInput,
 } from '../mail-history/index.ts'
-import { ClientContext, useClient } from '../../features/react/provider.ts'
-import { useFeatureHandle, waitUntilReady } from '../../features/react/use-handle.ts'
-import { useLatest, useSelected, useValue } from '../../features/react/values.ts'
 
 // ---- agreements ---------------------------------------------------------------------------------
 

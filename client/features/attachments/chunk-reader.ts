@@ -3,12 +3,16 @@
 // While the caller works on one chunk, the following ones are already being downloaded. That begins
 // only once the edge has sent a chunk, so a missing file costs one request, and a cached one none.
 
-import { ChunkCipher } from '../../../protocol/features/attachments/crypto/chunks.ts'
-import { CHUNK_BYTES, chunkCount, sealedLength } from '../../../protocol/features/attachments/limits.ts'
-import type { ParsedReference } from '../../../protocol/features/attachments/reference.ts'
-import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
+import { ChunkCipher } from '../../../protocol/features/attachments/crypto/chunks.ts'
+import {
+  CHUNK_BYTES,
+  chunkCount,
+  sealedLength,
+} from '../../../protocol/features/attachments/limits.ts'
+import type { ParsedReference } from '../../../protocol/features/attachments/reference.ts'
+import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
 import { type AttachmentRequest, getWindow, request, requestAhead } from './requests.ts'

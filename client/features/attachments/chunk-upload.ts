@@ -1,5 +1,11 @@
 // Encrypts a file chunk by chunk, and uploads those chunks, several at a time.
 
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { LABEL_LENGTH_MAX } from '../../../protocol/core/base/file-labels.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { ChunkCipher, END_OF_CHAIN } from '../../../protocol/features/attachments/crypto/chunks.ts'
 import {
   ATTACHMENT_ID_BYTES,
@@ -10,12 +16,6 @@ import {
 import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
 import { FILE_COMPLETE_STATUS } from '../../../protocol/features/attachments/service.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { LABEL_LENGTH_MAX } from '../../../protocol/core/base/file-labels.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import type { Attachment } from './api.ts'
 import { type AttachmentRequest, getWindow, type OwningDocument, sendChange } from './requests.ts'

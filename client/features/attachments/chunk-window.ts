@@ -1,13 +1,13 @@
 // Limits the chunks that all transfers of a client have in flight in one direction. The rules are
 // in protocol/features/attachments/window.ts.
 
+import { orAborted } from '../../../protocol/core/base/promises.ts'
 import {
   type ChunkOutcome,
   OVERDUE_CHUNK_MS,
   resizeWindow,
   WINDOW_CHUNKS_MIN,
 } from '../../../protocol/features/attachments/window.ts'
-import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../../core/index.ts'
 
 interface Turn {

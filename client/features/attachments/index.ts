@@ -1,8 +1,12 @@
-// Uploads, downloads and deletes attachments, as protocol/features/attachments/README.md describes. This
-// code is loaded by the first call of `attachments` or `document.attach()`.
+// Uploads, downloads and deletes attachments, as protocol/features/attachments/README.md describes.
+// This code is loaded by the first call of `attachments` or `document.attach()`.
 //
 // Transfers run inside `withinLimits`, which applies the caller's `timeoutMs` and `signal`.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted, sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import {
   ATTACHMENT_BYTES_MAX,
   ATTACHMENT_ID_BYTES,
@@ -10,11 +14,10 @@ import {
   DOWNLOAD_BYTES_DEFAULT,
   QUEUED_FILE_BYTES_MAX,
 } from '../../../protocol/features/attachments/limits.ts'
-import { type ParsedReference, parseReference } from '../../../protocol/features/attachments/reference.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { orAborted, sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
+import {
+  type ParsedReference,
+  parseReference,
+} from '../../../protocol/features/attachments/reference.ts'
 import {
   checkDuration,
   checkOptions,

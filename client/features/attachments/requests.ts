@@ -2,9 +2,6 @@
 // how long a call may take. Each request carries one chunk, so an interrupted transfer resumes at
 // the chunk that failed.
 
-import { CHUNK_BYTES, CHUNK_OVERHEAD_BYTES } from '../../../protocol/features/attachments/limits.ts'
-import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
-import { ACCESS_KEY_HEADER } from '../../../protocol/features/attachments/service.ts'
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -13,6 +10,9 @@ import { parseJsonFields } from '../../../protocol/core/base/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { CHUNK_BYTES, CHUNK_OVERHEAD_BYTES } from '../../../protocol/features/attachments/limits.ts'
+import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
+import { ACCESS_KEY_HEADER } from '../../../protocol/features/attachments/service.ts'
 import {
   type EdgeAccess,
   type FeatureHost,

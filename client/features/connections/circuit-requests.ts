@@ -5,17 +5,17 @@
 //
 // Each request has a sequence number, so that the forwarder cannot replay an old one.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import * as t from '../../../protocol/core/base/codec.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { isKeyOf } from '../../../protocol/core/identity/keys.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { CircuitRoute } from '../../../protocol/features/connections/forwarder-table.ts'
 import {
   type CircuitRequestKind,
   parseEndpointKey,
   toEndpointKey,
 } from '../../../protocol/features/connections/frames.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
-import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { isKeyOf } from '../../../protocol/core/identity/keys.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { FeatureHost } from '../../core/index.ts'
 
 const CONTEXT = utf8('waypost/1 circuit request')

@@ -1,11 +1,13 @@
 // Opens, probes and closes our ends of circuits, and receives all frames that concern them. In an
 // overlay, a circuit leads through the neighbour that has introduced the peer, until the two have
-// connected directly. In rooms, the table in protocol/features/connections/forwarder-table.ts chooses the
-// routes on each tick.
+// connected directly. In rooms, the table in protocol/features/connections/forwarder-table.ts
+// chooses the routes on each tick.
 //
 // The forwarder is never trusted: a circuit opens only for a request that the other end has signed,
 // and WebRTC signals travel inside the encrypted link.
 
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   CIRCUIT_TICK_MS,
   type CircuitRoute,
@@ -23,8 +25,6 @@ import {
   toEndpointKey,
 } from '../../../protocol/features/connections/frames.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { REGIONS } from '../../../protocol/core/edge/regions.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../../core/index.ts'
 import { type CircuitEnd, getLinks, getLinkTuning, getRooms } from '../../core/internals.ts'
 import { signRequest, verifyRequest } from './circuit-requests.ts'

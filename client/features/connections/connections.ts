@@ -1,6 +1,8 @@
 // Creates the connection pool, bandwidth shaping (traffic.ts) and circuits of one client, and
 // routes incoming frames to them and to the overlays. loader.ts loads this file on first use.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type OverlayFrame,
   toEndpointKey,
@@ -15,8 +17,6 @@ import {
   RATES,
   SETTING_RANGES,
 } from '../../../protocol/features/connections/settings.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type Contact,
   checkChoice,

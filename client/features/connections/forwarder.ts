@@ -4,12 +4,18 @@
 // We forward in two cases: between members of our rooms, along the routes that we have offered
 // them, and between two neighbours that we have introduced to each other.
 
-import { ForwardingQueue } from '../../../protocol/features/connections/bandwidth/forwarding-queue.ts'
-import { CIRCUIT_TICK_MS, type ForwarderTable } from '../../../protocol/features/connections/forwarder-table.ts'
-import { type CircuitFrame, parseEndpointKey } from '../../../protocol/features/connections/frames.ts'
-import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { ForwardingQueue } from '../../../protocol/features/connections/bandwidth/forwarding-queue.ts'
+import {
+  CIRCUIT_TICK_MS,
+  type ForwarderTable,
+} from '../../../protocol/features/connections/forwarder-table.ts'
+import {
+  type CircuitFrame,
+  parseEndpointKey,
+} from '../../../protocol/features/connections/frames.ts'
+import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import { deviceCanForward } from './device.ts'
 import type { Traffic } from './traffic.ts'

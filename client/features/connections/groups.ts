@@ -2,12 +2,19 @@
 // links to random peers. The members of both are reported to the topology machine, which chooses
 // the neighbours.
 
-import { type Placement, placementCodec, toEndpointKey } from '../../../protocol/features/connections/frames.ts'
-import { RETRY_MS } from '../../../protocol/features/connections/limits.ts'
-import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import type { OverlayMember, TopologyInput } from '../../../protocol/features/connections/topology/types.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encode, tryDecode } from '../../../protocol/core/base/codec.ts'
+import {
+  type Placement,
+  placementCodec,
+  toEndpointKey,
+} from '../../../protocol/features/connections/frames.ts'
+import { RETRY_MS } from '../../../protocol/features/connections/limits.ts'
+import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
+import type {
+  OverlayMember,
+  TopologyInput,
+} from '../../../protocol/features/connections/topology/types.ts'
 import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
 import {
   GROUP_PREFIX,

@@ -23,8 +23,8 @@ import type {
   OverlayListener,
 } from './types.ts'
 
-export type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 export type { Share } from '../../../protocol/core/base/traffic.ts'
+export type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 export { type RankedEdge, rankEdges } from './rank-edges.ts'
 export type {
   HeldLink,

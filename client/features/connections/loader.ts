@@ -2,8 +2,8 @@
 // the application calls it, when a peer sends us one of its frames, or when a stream transfers data
 // while the client has interactive traffic, such as a video call, that the stream could delay.
 
-import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
+import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import {
   type FeatureHost,
   getFeatureHost,

@@ -1,8 +1,11 @@
-// Implements `joinOverlay`. The topology machine (protocol/features/connections/topology) decides which
-// peers become our neighbours. This file runs it, and connects it to the connection pool and to the
-// groups (groups.ts), in which candidates normally meet. While the edge is down, a neighbour can
-// introduce a peer instead. types.ts documents the public members.
+// Implements `joinOverlay`. The topology machine (protocol/features/connections/topology) decides
+// which peers become our neighbours. This file runs it, and connects it to the connection pool and
+// to the groups (groups.ts), in which candidates normally meet. While the edge is down, a neighbour
+// can introduce a peer instead. types.ts documents the public members.
 
+import { hash } from '../../../protocol/core/base/rendezvous-hash.ts'
+import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
   type OverlayFrame,
   parseEndpointKey,
@@ -19,9 +22,6 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../../protocol/features/connections/topology/types.ts'
-import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
-import { hash } from '../../../protocol/core/base/rendezvous-hash.ts'
-import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
 import type { Circuits } from './circuits.ts'

@@ -1,5 +1,6 @@
-// The connection pool of a client. It runs the connection manager (protocol/features/connections/manager),
-// reports the state of the core's links to it, and opens and closes links as it decides.
+// The connection pool of a client. It runs the connection manager
+// (protocol/features/connections/manager), reports the state of the core's links to it, and opens
+// and closes links as it decides.
 
 import { parseEndpointKey, toEndpointKey } from '../../../protocol/features/connections/frames.ts'
 import { CONNECTING_MAX } from '../../../protocol/features/connections/limits.ts'

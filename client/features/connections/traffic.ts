@@ -1,11 +1,14 @@
 // Applies a client's bandwidth limits. It sends the frames of the connections feature within those
 // limits, and exchanges the limits with peers. It is also the core's shaper, which links and
-// streams ask before they send. The bandwidth machine (protocol/features/connections/bandwidth) answers each
-// request with one grant, at once or later.
+// streams ask before they send. The bandwidth machine (protocol/features/connections/bandwidth)
+// answers each request with one grant, at once or later.
 //
 // Each of the shaper's methods that can delay a sender returns undefined if no limit applies.
 // Nothing is limited while the client closes, because it has only a second left then.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Share } from '../../../protocol/core/base/traffic.ts'
 import { Bandwidth } from '../../../protocol/features/connections/bandwidth/machine.ts'
 import type {
   BandwidthEffect,
@@ -21,9 +24,6 @@ import {
 } from '../../../protocol/features/connections/frames.ts'
 import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
-import type { Share } from '../../../protocol/core/base/traffic.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../../core/index.ts'
 import { getLinks, type StreamShaper } from '../../core/internals.ts'
 import type { OverlaySendOptions } from './types.ts'

@@ -1,9 +1,9 @@
 // The types of the connections feature, which manages a client's direct links and its bandwidth.
 
-import type { LinkState } from '../../../protocol/features/connections/manager/machine.ts'
-import type { Conduct, Role, Shape } from '../../../protocol/features/connections/topology/types.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
+import type { LinkState } from '../../../protocol/features/connections/manager/machine.ts'
+import type { Conduct, Role, Shape } from '../../../protocol/features/connections/topology/types.ts'
 import type { Endpoint } from '../../core/index.ts'
 
 /** A direct link that stays open until you release it, as returned by `hold()`. */

@@ -9,7 +9,10 @@ import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { CATALOGUE_SALT, documentId } from '../../../protocol/features/documents/crypto/document-id.ts'
+import {
+  CATALOGUE_SALT,
+  documentId,
+} from '../../../protocol/features/documents/crypto/document-id.ts'
 import {
   deriveDocumentKey,
   type MemberKeys,

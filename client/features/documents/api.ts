@@ -2,11 +2,6 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type {
-  Attachment,
-  AttachmentCallOptions,
-  AttachmentTransferOptions,
-} from '../attachments/index.ts'
-import type {
   CallOptions,
   DeclaredPresence,
   Handle,
@@ -18,6 +13,11 @@ import type {
   PresenceScope,
   Room,
 } from '../../core/index.ts'
+import type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentTransferOptions,
+} from '../attachments/index.ts'
 import type { Doc } from './yjs.ts'
 
 /** The options of `openDocument()`. */

@@ -1,7 +1,7 @@
 // Syncs a local document with the edge. This is the host of the documents' machine
-// (protocol/features/documents/sync-machine.ts): it feeds the machine, does its jobs, and offers the calls
-// that wait for its status. The application reaches a replica through its handles, while the
-// catalogue and the background sync use theirs directly.
+// (protocol/features/documents/sync-machine.ts): it feeds the machine, does its jobs, and offers
+// the calls that wait for its status. The application reaches a replica through its handles, while
+// the catalogue and the background sync use theirs directly.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy, orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -12,9 +12,9 @@ import { encodeLogEntry } from '../../../protocol/features/documents/entry.ts'
 import type { DocumentFrame, LogPage } from '../../../protocol/features/documents/frames.ts'
 import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
 import type {
+  AclCall,
   Job,
   LogRow,
-  AclCall,
   SyncCall,
   SyncEffect,
   SyncInput,
@@ -321,8 +321,7 @@ export class Replica {
 
     buildChange: async (change) => (await this.loadAclChanges())[change](),
     buildForCall: (call) => call.build().catch((error: Error) => error),
-    appendAclEntry: (entry, firstUnreadSeq = 0) =>
-      this.#log.append({ entry }, { firstUnreadSeq }),
+    appendAclEntry: (entry, firstUnreadSeq = 0) => this.#log.append({ entry }, { firstUnreadSeq }),
     appendRun: (run) => this.#log.appendRun(run),
 
     mergeEdits: () => {
@@ -556,11 +555,7 @@ export class Replica {
   }
 
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
-  async changeAcl(
-    what: string,
-    build: AclCall['build'],
-    options?: CallOptions,
-  ): Promise<void> {
+  async changeAcl(what: string, build: AclCall['build'], options?: CallOptions): Promise<void> {
     if (this.status.role === undefined) {
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',
@@ -574,11 +569,7 @@ export class Replica {
     )
   }
 
-  async #waitForCall(
-    kind: 'sync' | 'changeAcl',
-    task: SyncCall | AclCall,
-    signal: AbortSignal,
-  ) {
+  async #waitForCall(kind: 'sync' | 'changeAcl', task: SyncCall | AclCall, signal: AbortSignal) {
     const { promise, ...waiting } = Promise.withResolvers<void>()
     const call = { ...task, ...waiting }
 

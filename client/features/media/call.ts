@@ -2,9 +2,9 @@
 // negotiate with signals over their link. That link is encrypted and authenticated, so no third
 // party can intercept the call.
 //
-// protocol/features/media/machine.ts decides how to negotiate. This class passes it the connection's events
-// and the peer's signals, and performs its effects. Most changes to the connection are operations,
-// which the machine queues and has us start one at a time.
+// protocol/features/media/machine.ts decides how to negotiate. This class passes it the
+// connection's events and the peer's signals, and performs its effects. Most changes to the
+// connection are operations, which the machine queues and has us start one at a time.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -16,7 +16,11 @@ import {
   type CallOperation,
   type ConnectionSnapshot,
 } from '../../../protocol/features/media/machine.ts'
-import type { ListedStream, Signal, SignalContent } from '../../../protocol/features/media/signals.ts'
+import type {
+  ListedStream,
+  Signal,
+  SignalContent,
+} from '../../../protocol/features/media/signals.ts'
 import type { Endpoint, FeatureHost, RoomAccess, To } from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
 import type { CallBlockedReason } from './api.ts'

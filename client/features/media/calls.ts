@@ -5,9 +5,13 @@
 // Whenever streams, tracks or members change, `updateCalls` brings all calls up to date.
 
 import { KeyedRateLimiter } from '../../../protocol/core/base/token-bucket.ts'
-import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import { EarlySignals, RESTART_RATE, RESTARTING_PEERS_MAX } from '../../../protocol/features/media/signals.ts'
+import {
+  EarlySignals,
+  RESTART_RATE,
+  RESTARTING_PEERS_MAX,
+} from '../../../protocol/features/media/signals.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../../core/index.ts'
 import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'

@@ -3,7 +3,6 @@
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { enableConnections } from '../connections/index.ts'
 import {
   checkOptions,
   type DeclaredPresence,
@@ -24,6 +23,7 @@ import {
   getRooms,
   SharedResource,
 } from '../../core/internals.ts'
+import { enableConnections } from '../connections/index.ts'
 import type { CallEvents, RoomCall, ShareOptions } from './api.ts'
 import type { CallStatus } from './call.ts'
 import { getCallHandles } from './call-streams.ts'

@@ -4,7 +4,6 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import {
   type ClientCountName,
   type ClientCounts,
@@ -21,6 +20,7 @@ import {
   REPORT_SILENT_PERIODS,
   ROUND_TRIP_HEALTHY_MS,
 } from '../../../protocol/features/monitoring/limits.ts'
+import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import { loadCode, type Waypost } from '../../core/index.ts'
 import { createReportSource, type ReportSource, type RoomLink } from '../../core/internals.ts'
 import type { MessageCounts, ReportSettings, TelemetryCollector } from './telemetry.ts'

@@ -6,7 +6,6 @@ import { encode } from '../../../protocol/core/base/codec.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import { pairRank } from '../../../protocol/features/monitoring/client-report.ts'
 import {
   type Condition,
@@ -22,6 +21,7 @@ import {
   type ReportedOutsideLink,
   type ReportedSpan,
 } from '../../../protocol/features/monitoring/telemetry.ts'
+import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import { type Alarm, nowMs, setAlarm } from '../../core/index.ts'
 import type { ReportSource, SpanOutcome, SpanStart, Tracer } from '../../core/internals.ts'
 

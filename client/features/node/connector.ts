@@ -13,7 +13,10 @@ import {
   transportsBetween,
 } from '../../../protocol/features/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../../protocol/features/node/limits.ts'
-import { findPortStep, predictedCandidates } from '../../../protocol/features/node/port-prediction.ts'
+import {
+  findPortStep,
+  predictedCandidates,
+} from '../../../protocol/features/node/port-prediction.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../../core/index.ts'
 import {
   type Connector,
@@ -224,7 +227,7 @@ export class NodeConnector implements Connector, Transports {
     }
   }
 
-  // ---- our NAT, whose ports may be predictable (protocol/features/node/port-prediction.ts) ---------------
+  // ---- our NAT, whose ports may be predictable (protocol/features/node/port-prediction.ts) ------
 
   /** The distance between the ports that the NAT assigns, or undefined if they have no pattern. */
   get #portStep(): number | undefined {

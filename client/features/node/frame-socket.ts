@@ -5,8 +5,15 @@
 import type { Socket } from 'node:net'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { FrameReader, frameHeader, type TcpFrameKind } from '../../../protocol/features/node/frames.ts'
-import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../../protocol/features/node/limits.ts'
+import {
+  FrameReader,
+  frameHeader,
+  type TcpFrameKind,
+} from '../../../protocol/features/node/frames.ts'
+import {
+  DATAGRAM_QUEUE_BYTES_MAX,
+  UNSENT_BYTES_MAX,
+} from '../../../protocol/features/node/limits.ts'
 
 /**
  * Maximum size of a TCP frame. The second, smaller limit applies until the peer has identified

@@ -4,7 +4,6 @@
 
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../../protocol/features/node/addresses.ts'
-import { enableConnections } from '../connections/index.ts'
 import {
   type ClientOptions,
   checkOptions,
@@ -14,8 +13,9 @@ import {
   type Waypost,
 } from '../../core/index.ts'
 import { CLIENT_OPTIONS, createAndStart, LOGIN_OPTIONS } from '../../create-client.ts'
-import { openMail } from '../../mail/index.ts'
 import { enablePeerExchange } from '../../experimental/peer-exchange/index.ts'
+import { openMail } from '../../mail/index.ts'
+import { enableConnections } from '../connections/index.ts'
 import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './api.ts'
 import { NodeConnector } from './connector.ts'
 import { Finder } from './finder.ts'

@@ -6,7 +6,10 @@ import { SocketAddress } from 'node:net'
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
-import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../../protocol/features/node/limits.ts'
+import {
+  DATAGRAM_QUEUE_BYTES_MAX,
+  UNSENT_BYTES_MAX,
+} from '../../../protocol/features/node/limits.ts'
 import { PREDICTED_PORTS } from '../../../protocol/features/node/port-prediction.ts'
 import { DATA_CHANNELS } from '../../core/internals.ts'
 import { ipFamily, mayDial } from './local-addresses.ts'

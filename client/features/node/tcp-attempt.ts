@@ -1,5 +1,5 @@
-// One attempt to connect two Node peers over TCP (see protocol/features/node/README.md). The offerer and the
-// answerer both run this class:
+// One attempt to connect two Node peers over TCP (see protocol/features/node/README.md). The
+// offerer and the answerer both run this class:
 //
 // 1. Each puts its addresses and a random token into its offer or answer.
 // 2. Each dials all of the other's addresses, and sends `hello`. The answerer also replies with a
@@ -15,7 +15,11 @@
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import type { Address, TcpDescription, Transport } from '../../../protocol/features/node/addresses.ts'
+import type {
+  Address,
+  TcpDescription,
+  Transport,
+} from '../../../protocol/features/node/addresses.ts'
 import type { TcpFrameKind } from '../../../protocol/features/node/frames.ts'
 import { ADDRESSES_MAX } from '../../../protocol/features/node/limits.ts'
 import { FrameSocket } from './frame-socket.ts'

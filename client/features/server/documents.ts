@@ -6,7 +6,11 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
-import { DOCUMENT_LOG_BYTES_MAX, JOB_BYTES_MAX, type JobInput } from '../../../protocol/features/server/jobs.ts'
+import {
+  DOCUMENT_LOG_BYTES_MAX,
+  JOB_BYTES_MAX,
+  type JobInput,
+} from '../../../protocol/features/server/jobs.ts'
 import {
   buildCheckpoint,
   type Doc,

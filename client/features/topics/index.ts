@@ -1,6 +1,7 @@
 // The entry point of `waypost/topics`, which offers publish and subscribe for any number of peers.
 // `openTopic` validates its arguments, and returns a handle on a `Subscription` (subscription.ts),
-// which does the work. protocol/features/topics/README.md explains the design, and defines the terms.
+// which does the work. protocol/features/topics/README.md explains the design, and defines the
+// terms.
 
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../../protocol/features/topics/crypto/password.ts'

@@ -8,11 +8,19 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
-import { decodeFrames, encodeFrames, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
+import {
+  decodeFrames,
+  encodeFrames,
+  type TopicFrame,
+} from '../../../protocol/features/topics/frames.ts'
 import type { Conduct, GossipInput } from '../../../protocol/features/topics/gossip/types.ts'
-import { groupCount, needsOtherGroups, REGROUP_MS } from '../../../protocol/features/topics/limits.ts'
-import { joinOverlay, type Overlay } from '../connections/index.ts'
+import {
+  groupCount,
+  needsOtherGroups,
+  REGROUP_MS,
+} from '../../../protocol/features/topics/limits.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../../core/index.ts'
+import { joinOverlay, type Overlay } from '../connections/index.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost

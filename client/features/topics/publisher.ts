@@ -6,13 +6,13 @@
 // the caller has asked for. It rejects if the relay refuses the message, or the caller stops
 // waiting.
 
-import { DEGREE_MAX } from '../../../protocol/features/connections/limits.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { SerialQueue, sleep } from '../../../protocol/core/base/promises.ts'
-import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
+import { DEGREE_MAX } from '../../../protocol/features/connections/limits.ts'
 import type {
   GossipInput,
   PublishOutcome,

@@ -4,7 +4,11 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
-import { decodeFrames, encodeFrames, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
+import {
+  decodeFrames,
+  encodeFrames,
+  type TopicFrame,
+} from '../../../protocol/features/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../../protocol/features/topics/limits.ts'
 import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../../core/index.ts'
 

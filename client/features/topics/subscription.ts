@@ -1,5 +1,6 @@
-// An open topic. It hosts the gossip machine (protocol/features/topics/gossip), which decides what to
-// deliver, forward and request, and connects that to the relay, the neighbours and the application.
+// An open topic. It hosts the gossip machine (protocol/features/topics/gossip), which decides what
+// to deliver, forward and request, and connects that to the relay, the neighbours and the
+// application.
 //
 // All handles on a topic share one subscription, which reaches them through the core's `Resource`:
 // that holds their state and emits their events.

@@ -1,6 +1,6 @@
 // Stores this device's pins, and keeps them in sync between its tabs. `PinTable`
-// (protocol/features/users/pins.ts) decides how pins change: its `propose…` methods return the new pin
-// without applying it. This class stores and applies it.
+// (protocol/features/users/pins.ts) decides how pins change: its `propose…` methods return the new
+// pin without applying it. This class stores and applies it.
 //
 // Each pin is stored as one numbered row, and a changed pin moves to a new, higher number. A tab
 // therefore catches up by reading the rows after the last one that it knows. It does so under a

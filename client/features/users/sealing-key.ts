@@ -14,8 +14,16 @@ import { isKeyOf } from '../../../protocol/core/identity/keys.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { UserRecord } from '../../../protocol/features/users/directory.ts'
-import { PUBLISHED_KEYS, SEALING_KEY_CONTEXT } from '../../../protocol/features/users/published-keys.ts'
-import { type EdgeAccess, type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
+import {
+  PUBLISHED_KEYS,
+  SEALING_KEY_CONTEXT,
+} from '../../../protocol/features/users/published-keys.ts'
+import {
+  type EdgeAccess,
+  type FeatureHost,
+  getFeatureHost,
+  type Waypost,
+} from '../../core/index.ts'
 import { getReplacement, type Identity } from '../../core/internals.ts'
 import { requestDirectory } from './requests.ts'
 

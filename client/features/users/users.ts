@@ -1,6 +1,6 @@
 // This client's view of the user directory: which device it is, and which key belongs to which
-// user. protocol/features/users/README.md defines the terms, and enrolment.ts enters this device in the
-// directory.
+// user. protocol/features/users/README.md defines the terms, and enrolment.ts enters this device in
+// the directory.
 //
 // Each answer of the directory first updates the pins, and the result of a lookup is then read from
 // them, so that the edge cannot silently change a verified user's key. We also cache recent

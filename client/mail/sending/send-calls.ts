@@ -9,6 +9,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { hasPendingKey } from '../../../protocol/features/users/pins.ts'
 import { MAIL_PEERS_MAX, MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
 import { encodeProbe, tryDecodeProbe } from '../../../protocol/mail/probe.ts'
 import {
@@ -17,7 +18,6 @@ import {
   type RoutingInput,
   RoutingMachine,
 } from '../../../protocol/mail/routing.ts'
-import { hasPendingKey } from '../../../protocol/features/users/pins.ts'
 import { type Endpoint, MachineRunner, nowMs, type Via, within } from '../../core/index.ts'
 import {
   getAccount,

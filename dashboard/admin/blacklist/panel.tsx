@@ -1,8 +1,8 @@
 // The blacklist panel, where an administrator can list, add and remove banned peers.
 
 import { useRef, useState } from 'hono/jsx/dom'
-import type { Ban } from '../../../protocol/features/admin/blacklist/machine.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { Ban } from '../../../protocol/features/admin/blacklist/machine.ts'
 import type { EdgeResource } from '../../edge/resource.ts'
 import { count, dateTime, plural, shortId } from '../../format.ts'
 import { ConfirmButton, Field, handleSubmit, Problem, readField, VERBATIM } from '../../ui/form.tsx'

@@ -1,6 +1,6 @@
 // Manages the sockets of third-party clients, such as PeerJS and y-websocket, for the objects in
-// durable-objects/features/compat/. An object calls `acceptOrRefuse` for each new socket, and `charge` or
-// `readJson` for each incoming frame. It can keep its own *data* with each socket.
+// durable-objects/features/compat/. An object calls `acceptOrRefuse` for each new socket, and
+// `charge` or `readJson` for each incoming frame. It can keep its own *data* with each socket.
 //
 // These clients know nothing of Waypost's frames or pings, and cannot renew their access, which
 // therefore expires at a fixed time. A socket is *dead* once that time has passed, or if it has

@@ -1,6 +1,7 @@
 // Accepts, finds and closes the WebSockets of one Durable Object, across hibernation. It limits how
 // many an IP address may open, how fast a client may send, how much it may leave unread, and how
-// long it may stay silent. Objects use this class through leased-sockets.ts or ../compat/compat-sockets.ts.
+// long it may stay silent. Objects use this class through leased-sockets.ts or
+// ../compat/compat-sockets.ts.
 //
 // A socket without an attachment has been removed, and the frames that a hostile client keeps
 // sending on it are discarded.

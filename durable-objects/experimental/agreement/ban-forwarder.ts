@@ -3,8 +3,8 @@
 // to the room's object, where room-bans.ts enforces them. A ban is stored as unsent until the room
 // has confirmed it, so it survives a failed call or a restart.
 
-import type { LedgerEntry } from '../../../protocol/experimental/agreement/ledger.ts'
 import { hasPasswordTag } from '../../../protocol/core/base/names.ts'
+import type { LedgerEntry } from '../../../protocol/experimental/agreement/ledger.ts'
 import type { Alarm } from '../../core/alarm.ts'
 import { logFailure } from '../../core/log-failure.ts'
 import type { BanChanges } from './room-bans.ts'

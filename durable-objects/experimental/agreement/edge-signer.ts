@@ -1,6 +1,12 @@
 // Signs on behalf of the edge, with a key that belongs to one agreement.
 
-import { signBallot, signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
+import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import {
+  signBallot,
+  signProposal,
+} from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import type { Draft } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import { Epoch } from '../../../protocol/experimental/agreement/epoch.ts'
 import {
@@ -10,9 +16,6 @@ import {
   type SignedProposal,
   type Vote,
 } from '../../../protocol/experimental/agreement/types.ts'
-import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
-import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
-import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { suite } from '../../core/native-suite.ts'
 
 export class EdgeSigner {

@@ -10,12 +10,16 @@
 //   open/<id>          a proposal that awaits a decision
 //   offer              the proposal that the edge has most recently put to the vote
 
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import { Epoch } from '../../../protocol/experimental/agreement/epoch.ts'
-import { Ledger, type LedgerEntries, type LedgerEntry } from '../../../protocol/experimental/agreement/ledger.ts'
+import {
+  Ledger,
+  type LedgerEntries,
+  type LedgerEntry,
+} from '../../../protocol/experimental/agreement/ledger.ts'
 import type { OfferRecord } from '../../../protocol/experimental/agreement/log/machine.ts'
 import type { Certificate, SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { CheckpointIndex } from './checkpoint-index.ts'
 
 interface Head {

@@ -4,7 +4,10 @@
 
 import { foundingValue } from '../../../protocol/experimental/agreement/epoch.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
-import { type Applicant, nextMembers } from '../../../protocol/experimental/agreement/network-members.ts'
+import {
+  type Applicant,
+  nextMembers,
+} from '../../../protocol/experimental/agreement/network-members.ts'
 import { sortPeers } from '../../../protocol/experimental/agreement/peer-order.ts'
 import type { Alarm } from '../../core/alarm.ts'
 import type { StoredLog } from './stored-log.ts'

@@ -5,10 +5,13 @@
 //
 // Bans are enforced in the rooms of AGREEMENT_ROOMS, unless they have a password.
 
-import { findRoomSetting, type RoomLists } from '../../../protocol/experimental/agreement/settings.ts'
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import { hasPasswordTag } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import {
+  findRoomSetting,
+  type RoomLists,
+} from '../../../protocol/experimental/agreement/settings.ts'
 import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../../core/feature.ts'
 
 /**

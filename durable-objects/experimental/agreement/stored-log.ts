@@ -1,15 +1,22 @@
 // Runs the log of one agreement, which is a numbered sequence of decisions that its members make by
 // voting. agreement-log.ts passes in the peers' frames. This class verifies them, charges them to
-// the storage budget, and performs what the state machine (protocol/experimental/agreement/log/machine.ts) makes
-// of them. The platform holds back outgoing messages until earlier writes are on disk, so any
-// decision that a client receives has been stored.
+// the storage budget, and performs what the state machine
+// (protocol/experimental/agreement/log/machine.ts) makes of them. The platform holds back outgoing
+// messages until earlier writes are on disk, so any decision that a client receives has been
+// stored.
 //
 // A *proposal* is a signed request to set a key to a value. The *founding* proposal creates the
 // agreement, and the *ledger* is the state that the decisions since then have produced. The edge
 // puts a proposal to the vote by signing an *offer*, which is a ballot that names it.
 
+import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { costOfFounding, costOfMessage } from '../../../protocol/experimental/agreement/cost.ts'
-import { checkMessage, isSignedFor, roomHash } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import {
+  checkMessage,
+  isSignedFor,
+  roomHash,
+} from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -19,9 +26,11 @@ import { encodeBatch } from '../../../protocol/experimental/agreement/edge-frame
 import { foundingEdgeId } from '../../../protocol/experimental/agreement/epoch.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { type LogEffect, LogMachine } from '../../../protocol/experimental/agreement/log/machine.ts'
-import type { Ballot, Message, SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import type {
+  Ballot,
+  Message,
+  SignedProposal,
+} from '../../../protocol/experimental/agreement/types.ts'
 import { suite } from '../../core/native-suite.ts'
 import { EdgeSigner } from './edge-signer.ts'
 import type { LogStore } from './log-store.ts'

@@ -2,10 +2,13 @@
 // decisions from a given number on. Each response ends with a `head` message, which says how far
 // the log goes. A peer that has not got that far asks again.
 
-import { decodeMessage, encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
+import {
+  decodeMessage,
+  encodeMessage,
+} from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import type { LogMachine } from '../../../protocol/experimental/agreement/log/machine.ts'
 import type { Certificate, Message } from '../../../protocol/experimental/agreement/types.ts'
-import { KIB } from '../../../protocol/core/base/units.ts'
 import { suite } from '../../core/native-suite.ts'
 import type { EdgeSigner } from './edge-signer.ts'
 import { encodeForStorage, type LogStore } from './log-store.ts'

@@ -17,7 +17,11 @@ import {
   type HopRegistration,
   type Layer,
 } from '../../../protocol/experimental/private/directory.ts'
-import { HOP_LIFETIME_TICKS, POLL_TICKS, TICK_PUTS_MAX } from '../../../protocol/experimental/private/limits.ts'
+import {
+  HOP_LIFETIME_TICKS,
+  POLL_TICKS,
+  TICK_PUTS_MAX,
+} from '../../../protocol/experimental/private/limits.ts'
 import {
   PRIVATE_KEY_TICKS,
   PRIVATE_SETTINGS,

@@ -5,6 +5,19 @@
 // We record what each attachment was charged, so that a repeated call neither charges nor credits
 // it twice. Those records also serve as the list of all attachments.
 
+import { networkOfRoom } from '../../../protocol/core/base/names.ts'
+import { chargedNetwork } from '../../../protocol/core/edge/budget/budget.ts'
+import {
+  readScales,
+  type ScaleSettings,
+  type Scales,
+} from '../../../protocol/core/edge/budget/limits.ts'
+import { type Amount, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
+import {
+  fromStoredPayer,
+  type StoredPayer,
+  toStoredPayer,
+} from '../../../protocol/core/edge/budget/payer.ts'
 import {
   addStored,
   charge,
@@ -25,19 +38,6 @@ import {
   type FileCharge,
   parseObjectName,
 } from '../../../protocol/features/attachments/service.ts'
-import { networkOfRoom } from '../../../protocol/core/base/names.ts'
-import { chargedNetwork } from '../../../protocol/core/edge/budget/budget.ts'
-import {
-  readScales,
-  type ScaleSettings,
-  type Scales,
-} from '../../../protocol/core/edge/budget/limits.ts'
-import { type Amount, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
-import {
-  fromStoredPayer,
-  type StoredPayer,
-  toStoredPayer,
-} from '../../../protocol/core/edge/budget/payer.ts'
 import { markStored } from '../../core/storage-events.ts'
 
 /** Followed by the name of a network. */

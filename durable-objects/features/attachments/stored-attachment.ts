@@ -6,6 +6,9 @@
 // added to a shared document, that document calls `cancelExpiry`, and becomes responsible for
 // deleting the file.
 
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { HOUR_MS } from '../../../protocol/core/base/units.ts'
+import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { chunkIndexes, UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
   type AttachmentBudgetService,
@@ -16,9 +19,6 @@ import {
   getAttachmentBudget,
   type PutResult,
 } from '../../../protocol/features/attachments/service.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { deleteEverything, markStored } from '../../core/storage-events.ts'
 
 const HEADER_KEY = 'header'

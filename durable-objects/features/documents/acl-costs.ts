@@ -5,7 +5,11 @@
 
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
-import type { AclChange, AclSlot, KeyRotation } from '../../../protocol/features/documents/acl-slot.ts'
+import type {
+  AclChange,
+  AclSlot,
+  KeyRotation,
+} from '../../../protocol/features/documents/acl-slot.ts'
 import {
   type EntryKind,
   KEY_ENVELOPE_BYTES,

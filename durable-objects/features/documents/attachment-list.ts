@@ -3,9 +3,9 @@
 // never delays an edit. An upload expires unless a document adopts it, and detaching it from
 // the document makes it expire again.
 
-import { getAttachment } from '../../../protocol/features/attachments/service.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { getAttachment } from '../../../protocol/features/attachments/service.ts'
 import { UNDELETE_PERIOD_MS } from '../../../protocol/features/documents/limits.ts'
 
 const PREFIX = 'attachment/'

@@ -1,5 +1,6 @@
 // Tells the application's server that a room's document has changed, if DOCUMENT_WEBHOOK_URL is
-// set. protocol/features/documents/webhook-schedule.ts decides when, and the object's alarm makes the calls.
+// set. protocol/features/documents/webhook-schedule.ts decides when, and the object's alarm makes
+// the calls.
 //
 // The room comes from the object's name, which the Worker has built from the room that it checked
 // the caller's access to. No frame can change it.

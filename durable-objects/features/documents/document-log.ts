@@ -22,7 +22,10 @@ import {
 } from '../../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
-import { type RawValuesOf, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
+import {
+  type RawValuesOf,
+  readSettings,
+} from '../../../protocol/core/edge/settings/setting-types.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
@@ -168,8 +171,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
           client.send(frame)
         }
       },
-      onStore: (client, entry) =>
-        this.#webhook?.recordEntry(client, entry, this.#server.log.acl),
+      onStore: (client, entry) => this.#webhook?.recordEntry(client, entry, this.#server.log.acl),
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
         this.#renewExpiry(budget.payer())

@@ -1,6 +1,7 @@
-// The edge's side of one document's protocol, which protocol/features/documents/README.md specifies: who may
-// do what, reading, appending, compacting, changing the ACL, and relaying live frames. The
-// server cannot decrypt anything, so it checks only authors and sizes. It uses no platform APIs.
+// The edge's side of one document's protocol, which protocol/features/documents/README.md
+// specifies: who may do what, reading, appending, compacting, changing the ACL, and relaying live
+// frames. The server cannot decrypt anything, so it checks only authors and sizes. It uses no
+// platform APIs.
 //
 // 1. Requests run one at a time, so the log and the ACL do not change across an `await`.
 // 2. A write is paid for before it is stored. If the client's budget is used up, `pay` throws, and
@@ -14,9 +15,16 @@ import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import { type AclChange, type AclSlot, slotKind } from '../../../protocol/features/documents/acl-slot.ts'
+import {
+  type AclChange,
+  type AclSlot,
+  slotKind,
+} from '../../../protocol/features/documents/acl-slot.ts'
 import { isCheckpointDue } from '../../../protocol/features/documents/compaction.ts'
-import { CATALOGUE_SALT, documentId } from '../../../protocol/features/documents/crypto/document-id.ts'
+import {
+  CATALOGUE_SALT,
+  documentId,
+} from '../../../protocol/features/documents/crypto/document-id.ts'
 import { EntrySignatures } from '../../../protocol/features/documents/crypto/signatures.ts'
 import {
   type EntryKind,
@@ -591,12 +599,7 @@ export class LogServer {
     return kind === 'undelete' || usedBytes + storedBytes(run) <= this.#host.bytesMax
   }
 
-  #applyAclChange(
-    client: LogClient,
-    entry: LogEntry,
-    change: AclChange,
-    isPrepaid: boolean,
-  ): void {
+  #applyAclChange(client: LogClient, entry: LogEntry, change: AclChange, isPrepaid: boolean): void {
     const replacedBytes = this.log.appendToAcl(entry, change, this.#host.nowMs())
     this.#host.onStore(client, entry)
 

@@ -1,5 +1,5 @@
-// Stores the shares that are waiting for a user (protocol/features/documents/shares.ts). They are kept in
-// the object of the user's catalogue, and reach the user over its socket.
+// Stores the shares that are waiting for a user (protocol/features/documents/shares.ts). They are
+// kept in the object of the user's catalogue, and reach the user over its socket.
 
 import { encode } from '../../../protocol/core/base/basic-codecs.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'

@@ -33,7 +33,11 @@ import {
   computeMailStats,
 } from '../../../protocol/features/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../../protocol/features/monitoring/limits.ts'
-import { countMembers, countSources, readMetric } from '../../../protocol/features/monitoring/metrics.ts'
+import {
+  countMembers,
+  countSources,
+  readMetric,
+} from '../../../protocol/features/monitoring/metrics.ts'
 import type { ReportedRoom } from '../../../protocol/features/monitoring/room-detail.ts'
 import type { MetricsApi } from '../../../protocol/features/monitoring/service.ts'
 import {
@@ -273,8 +277,8 @@ export class MetricsService implements SourceService, MetricsApi {
 
 // ---- attempts to connect directly ---------------------------------------------------------------
 
-// Each pair of providers and NAT types (protocol/features/monitoring/attempts.ts) has one row, with its
-// votes.
+// Each pair of providers and NAT types (protocol/features/monitoring/attempts.ts) has one row, with
+// its votes.
 
 /**
  * Maximum number of pairs in the table. Above this limit, the least recently reported pairs are

@@ -1,6 +1,6 @@
-// Connects a signaling room to its monitor (protocol/features/monitoring/room-monitor.ts), which collects
-// the room's metrics, and uploads its summaries to the metrics service. An upload is charged to the
-// client that caused it.
+// Connects a signaling room to its monitor (protocol/features/monitoring/room-monitor.ts), which
+// collects the room's metrics, and uploads its summaries to the metrics service. An upload is
+// charged to the client that caused it.
 //
 // While the room hibernates, the monitor's state lives in a note on each member's socket, which
 // needs no storage. The first member's note also holds the state of the room.
@@ -11,12 +11,12 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { toHex } from '../../../protocol/core/base/encoding.ts'
 import type { SourceId, SourceState } from '../../../protocol/core/edge/metrics.ts'
 import type { Span } from '../../../protocol/core/edge/trace.ts'
-import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
-import type { RoomEffect } from '../../../protocol/rooms/server/host-interface.ts'
-import type { Member } from '../../../protocol/rooms/server/member.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../../protocol/features/monitoring/client-report.ts'
-import { type Condition, tryDecodeCondition } from '../../../protocol/features/monitoring/condition.ts'
+import {
+  type Condition,
+  tryDecodeCondition,
+} from '../../../protocol/features/monitoring/condition.ts'
 import { encodeNote, type Note } from '../../../protocol/features/monitoring/member-reports.ts'
 import type { RegionName } from '../../../protocol/features/monitoring/room-detail.ts'
 import { RoomMonitor } from '../../../protocol/features/monitoring/room-monitor.ts'
@@ -25,6 +25,9 @@ import {
   type ReportedSpan,
   tryDecodeTelemetry,
 } from '../../../protocol/features/monitoring/telemetry.ts'
+import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
+import type { RoomEffect } from '../../../protocol/rooms/server/host-interface.ts'
+import type { Member } from '../../../protocol/rooms/server/member.ts'
 import type { ObservedRoom, RoomObserver } from '../../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../../core/metrics-reporter.ts'
 import { exportSpans, type TraceSettings } from '../../core/tracing.ts'

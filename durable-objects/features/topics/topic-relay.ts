@@ -1,11 +1,11 @@
 // The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
-// (protocol/features/topics/relay/machine.ts), and provides that with sockets, calls to the other relay
-// objects, and the verification of signatures. If the edge requires tokens, it also endorses the
-// certificates of publishers, and issues a permit with each lease.
+// (protocol/features/topics/relay/machine.ts), and provides that with sockets, calls to the other
+// relay objects, and the verification of signatures. If the edge requires tokens, it also endorses
+// the certificates of publishers, and issues a permit with each lease.
 
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'
-import { passSecret, type PassSecrets } from '../../../protocol/core/admission/pass-secret.ts'
+import { type PassSecrets, passSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { FULL_BUCKET } from '../../../protocol/core/base/token-bucket.ts'
 import { type Ed25519Key, nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
@@ -15,15 +15,19 @@ import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.t
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   parseRelayObjectName,
-  regionOfNode,
   RELAY_HEADER,
-  relayObjectName,
   ROOT,
+  regionOfNode,
+  relayObjectName,
   type TopicAddress,
 } from '../../../protocol/features/topics/address.ts'
 import { relayKeys } from '../../../protocol/features/topics/crypto/relay-keys.ts'
 import { TopicSignatures } from '../../../protocol/features/topics/crypto/signatures.ts'
-import { decodeFrames, encodeFrames, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
+import {
+  decodeFrames,
+  encodeFrames,
+  type TopicFrame,
+} from '../../../protocol/features/topics/frames.ts'
 import {
   CERTIFICATE_LIFETIME_MS,
   PEER_BATCH_MAX,

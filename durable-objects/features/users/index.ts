@@ -1,4 +1,5 @@
-// The service that stores one shard of a network's user directory. protocol/features/users/ has the rules.
+// The service that stores one shard of a network's user directory. protocol/features/users/ has the
+// rules.
 //
 // Two other things exist once in a network, and are kept in one fixed shard each: the count of
 // vouchers, and the records that the client of the application's server must never lose.

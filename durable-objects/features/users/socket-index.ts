@@ -9,7 +9,11 @@
 // Invariant: once we have told an object that a socket's token is valid, that object stays on the
 // user's list for as long as it has the socket.
 
-import type { ObjectAddress, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
+import type {
+  ObjectAddress,
+  RevokedUser,
+  SocketHolder,
+} from '../../../protocol/core/access/grant.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { Remote } from '../../../protocol/core/edge/service-object.ts'
 import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'

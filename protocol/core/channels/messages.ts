@@ -7,10 +7,10 @@
 // 3. the room's name;
 // 4. the body, whose first value shows which kind of message it is.
 
+import { POSITION, type Position } from '../../rooms/delivery/frames.ts'
 import { encode, tryDecode, unlessMalformed } from '../base/basic-codecs.ts'
 import { concat } from '../base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../base/cbor.ts'
-import { POSITION, type Position } from '../../rooms/delivery/frames.ts'
 
 /** Maximum length of a channel's name. Every message carries that name. */
 export const CHANNEL_NAME_LENGTH_MAX = 128

@@ -1,8 +1,8 @@
 // Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and
 // suite-selector.ts falls back to JavaScript.
 
-import { concat } from '../base/bytes.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
+import { concat } from '../base/bytes.ts'
 import { fromBase64url, toMapKey } from '../base/encoding.ts'
 import { nativeEd25519 } from './ed25519.ts'
 import { identitySignatures } from './identity-keys.ts'

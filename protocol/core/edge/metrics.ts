@@ -1,6 +1,7 @@
 // The common format of the edge's metrics, and the reports that objects send to the metrics
-// service. protocol/features/monitoring/README.md explains the whole system. This part is in the core so
-// that any feature can report without depending on the monitoring feature, which hosts the service.
+// service. protocol/features/monitoring/README.md explains the whole system. This part is in the
+// core so that any feature can report without depending on the monitoring feature, which hosts the
+// service.
 
 import type { Payer } from './budget/payer.ts'
 

@@ -1,6 +1,7 @@
 // The state machine of one member of a DAG, which is a graph of signed changes (*vertices*) that
 // all members apply in the same order. The members who vote, called validators, fix that order in
-// an agreement (protocol/experimental/agreement). The host verifies signatures and connects us to that vote.
+// an agreement (protocol/experimental/agreement). The host verifies signatures and connects us to
+// that vote.
 //
 // Each decision makes a *batch* of vertices final, and the state after it is a *checkpoint*. Until
 // then, a vertex waits in the *pool*. It is *ready* to be proposed once we have all its ancestors.

@@ -5,8 +5,8 @@
 // that it lacks are usually among them, and an answer would only add to them. So it works off the
 // backlog first, asks one peer at a time, and waits longer after each request.
 
-import type { Random } from '../../core/base/machine-interface.ts'
 import { pickOne } from '../../core/base/collections.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 
 /** The first wait for missing vertices, which may still be on their way. */

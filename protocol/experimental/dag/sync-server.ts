@@ -3,8 +3,8 @@
 // answers. A *batch* is the set of vertices that one decision makes final, and a *checkpoint* is
 // the state after a batch. The pool holds the vertices that are not final yet.
 
-import { MEMBERS_MAX } from '../agreement/limits.ts'
 import { KeyedRateLimiter } from '../../core/base/token-bucket.ts'
+import { MEMBERS_MAX } from '../agreement/limits.ts'
 import { type Batch, totalBytes } from './batch.ts'
 import type { Checkpoint, Message } from './crypto/wire.ts'
 import { answerBytesPerSecond, LIFETIME_CHECKPOINTS, type Roles } from './limits.ts'

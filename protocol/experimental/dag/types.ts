@@ -1,6 +1,6 @@
 // The inputs and effects of the DAG's state machine (machine.ts). Each vertex is one signed change.
-// The members vote (see protocol/experimental/agreement) to make a *batch* of vertices final, and the state
-// after it is a *checkpoint*.
+// The members vote (see protocol/experimental/agreement) to make a *batch* of vertices final, and
+// the state after it is a *checkpoint*.
 
 import type { Infer } from '../../core/base/codec.ts'
 import type { Random } from '../../core/base/machine-interface.ts'

@@ -14,8 +14,8 @@
 // 3. An unsolicited answer changes nothing.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { type Machine, randomU32 } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/collections.ts'
+import { type Machine, randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { OWN_EDGES_MAX } from '../../core/failover/limits.ts'
 import { PexContact } from './contact.ts'

@@ -1,6 +1,6 @@
 // Decides whether a network can afford an upload. The functions here are pure, and
-// durable-objects/features/attachments/attachment-budget.ts stores the totals that they return. Attachments
-// have a budget of their own, so that uploading photos can never block text messages.
+// durable-objects/features/attachments/attachment-budget.ts stores the totals that they return.
+// Attachments have a budget of their own, so that uploading photos can never block text messages.
 //
 // The edge's general budget assumes that data expires. A document's attachments stay for as long as
 // the document does, so this ledger counts stored bytes until they have really been deleted. A cost

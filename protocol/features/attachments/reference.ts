@@ -3,8 +3,8 @@
 
 import { fromBase64url } from '../../core/base/encoding.ts'
 import { inertType, safeFileName } from '../../core/base/file-labels.ts'
-import { jsonFields } from '../../core/base/parsing.ts'
 import { isRoomName } from '../../core/base/names.ts'
+import { jsonFields } from '../../core/base/parsing.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { ATTACHMENT_BYTES_MAX, ATTACHMENT_ID_BYTES } from './limits.ts'
 

@@ -6,8 +6,8 @@
 // ends then probe each other through their encrypted link, so only the peer itself can prove that a
 // circuit works.
 //
-// The host (client/features/connections/circuits.ts) calls `tick` every second, and opens and closes
-// circuits to match `chosenRoutes`.
+// The host (client/features/connections/circuits.ts) calls `tick` every second, and opens and
+// closes circuits to match `chosenRoutes`.
 //
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other

@@ -250,11 +250,7 @@ function leave(acl: AclState, signer: AclSlot): AclChange | undefined {
  * does that learns the write key and could give the others useless envelopes. As after `leave`,
  * the rotation is left to an admin.
  */
-function replaceKey(
-  acl: AclState,
-  signer: AclSlot,
-  body: Reader,
-): AclChange | undefined {
+function replaceKey(acl: AclState, signer: AclSlot, body: Reader): AclChange | undefined {
   const { number, role, replaces } = signer
   const count = (replaces?.count ?? 0) + 1
   const added = {
@@ -274,11 +270,7 @@ function replaceKey(
 }
 
 /** Ends some slots and starts a new epoch. The list is empty if the entry only rotates the keys. */
-function removeAndRotate(
-  acl: AclState,
-  signer: AclSlot,
-  body: Reader,
-): AclChange | undefined {
+function removeAndRotate(acl: AclState, signer: AclSlot, body: Reader): AclChange | undefined {
   const slotNumbers = readList(body, () => body.u16())
   const ended = acl.active.filter(({ number }) => slotNumbers.includes(number))
   const isPointless = ended.length === 0 && !acl.needsNewKeys

@@ -4,8 +4,8 @@
 import { Reader, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import type { DeclaredClaims } from '../../core/base/declarations.ts'
-import { NO_BYTES } from '../../core/base/units.ts'
 import { unlessThrown } from '../../core/base/parsing.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 
 /**

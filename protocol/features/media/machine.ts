@@ -1,6 +1,6 @@
 // Decides how one end of a call negotiates with the other: which signals count, who gives way when
-// offers collide, and how a lost path or a lost signal is repaired. Its host, client/features/media/call.ts,
-// owns the RTCPeerConnection.
+// offers collide, and how a lost path or a lost signal is repaired. Its host,
+// client/features/media/call.ts, owns the RTCPeerConnection.
 //
 // Both sides may change their streams at any time. If two offers collide, the *polite* side gives
 // up its own (W3C WebRTC, "perfect negotiation").

@@ -1,7 +1,6 @@
 // The *signals* with which the two ends of a call negotiate it, and the limits on what a peer can
 // make us do with them. They travel as JSON over the link between the peers.
 
-
 export interface Signal extends SignalContent {
   /** The number of the sender's call. */
   readonly from: number

@@ -362,10 +362,7 @@ function prevailingStatus(
 }
 
 /** Adds what one room knows about a peer to what the other rooms know. */
-function addFacts(
-  total: PeerFacts,
-  { status, traffic, queueDepth, userId }: PeerFacts = {},
-): void {
+function addFacts(total: PeerFacts, { status, traffic, queueDepth, userId }: PeerFacts = {}): void {
   if (userId !== undefined) {
     total.userId = userId
   }

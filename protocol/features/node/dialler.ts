@@ -1,7 +1,7 @@
 // Decides when a Node peer dials the TCP addresses at which it may find other peers. An address is
 // dialled with backoff until a peer is found there, and again once that peer is lost. An address
-// that several sources report is dialled only once. The host, client/features/node/finder.ts, opens the
-// sockets.
+// that several sources report is dialled only once. The host, client/features/node/finder.ts, opens
+// the sockets.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { type Address, parseAddress } from './addresses.ts'

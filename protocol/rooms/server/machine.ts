@@ -29,7 +29,13 @@ import {
   SERVICE_FEATURE,
   WIRE_VERSION,
 } from '../../core/wire/frame-registry.ts'
-import { encode, type Frame, type FrameOf, type JoinFrame, tryDecode } from '../../core/wire/frames.ts'
+import {
+  encode,
+  type Frame,
+  type FrameOf,
+  type JoinFrame,
+  tryDecode,
+} from '../../core/wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
 import type {

@@ -5,13 +5,28 @@
 // checks them. installed-app.ts replaces those imports with `waypost/…`, so what runs is the packed
 // package.
 
-import { type Agreement, openAgreement, verifyDecision } from '../../../client/experimental/agreement.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
+import { openDht } from '../../../client/dht.ts'
+import {
+  type Agreement,
+  openAgreement,
+  verifyDecision,
+} from '../../../client/experimental/agreement.ts'
 import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/experimental/dag/index.ts'
-import { openDht } from '../../../client/dht.ts'
-import { openDocument, type SharedDocument } from '../../../client/features/documents/index.ts'
 import { joinGame } from '../../../client/experimental/games/index.ts'
+import {
+  type MailHistory,
+  openMailHistory,
+} from '../../../client/experimental/mail-history/index.ts'
+import { configure, type HeldLink, hold } from '../../../client/experimental/network.ts'
+import {
+  openPrivateRoutes,
+  type PrivateRoutes,
+} from '../../../client/experimental/private/index.ts'
+import { openDocument, type SharedDocument } from '../../../client/features/documents/index.ts'
+import { createIdentitySecret, createToken } from '../../../client/features/server/index.ts'
+import { openTopic, type Topic } from '../../../client/features/topics/index.ts'
 import {
   identities,
   type PeerId,
@@ -20,11 +35,6 @@ import {
   WaypostError,
 } from '../../../client/index.ts'
 import { disablePush, enablePush } from '../../../client/mail.ts'
-import { type MailHistory, openMailHistory } from '../../../client/experimental/mail-history/index.ts'
-import { configure, type HeldLink, hold } from '../../../client/experimental/network.ts'
-import { openPrivateRoutes, type PrivateRoutes } from '../../../client/experimental/private/index.ts'
-import { createIdentitySecret, createToken } from '../../../client/features/server/index.ts'
-import { openTopic, type Topic } from '../../../client/features/topics/index.ts'
 import {
   createRecoveryPhrase,
   findUser,

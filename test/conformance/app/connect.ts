@@ -1,8 +1,8 @@
 // Starts a client of `waypost`, with failover and every feature that applies to a whole client.
 
+import { enableConnections, enablePeerExchange } from '../../../client/experimental/network.ts'
 import { type ClientOptions, createClient } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail.ts'
-import { enableConnections, enablePeerExchange } from '../../../client/experimental/network.ts'
 
 export type ConnectOptions = Omit<ClientOptions, 'edge'>
 

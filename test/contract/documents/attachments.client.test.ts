@@ -9,13 +9,13 @@ import {
   openPrivateDocument,
   undeleteDocument,
 } from '../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import type { Access } from '../../../client/features/server/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { digestOf, storedBytesAt } from '../../features/attachments/helpers.ts'
 import { body } from '../../features/documents/contents.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 const DAY_MS = 86_400_000
 const photo = new File([randomBytes(800_000)], 'photo.jpg', { type: 'image/jpeg' })

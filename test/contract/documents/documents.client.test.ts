@@ -16,9 +16,9 @@ import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, synced, text } from '../../features/documents/contents.ts'
 import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 
 cheapenPasswords()
 

@@ -5,8 +5,8 @@ import { listDocuments, openPrivateDocument } from '../../../client/features/doc
 import { replaceIdentity } from '../../../client/users.ts'
 import { body, saved, shows, text } from '../../features/documents/contents.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

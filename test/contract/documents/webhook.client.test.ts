@@ -4,8 +4,8 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { Webhook } from '../../support/servers/webhook.ts'
 
 const INTERVAL_MS = 10_000

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const KIB = 1024
 

@@ -4,6 +4,7 @@
 import { expect, it, vi } from 'vitest'
 import type { MailOptions, WaypostError } from '../../../client/index.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
+import type { EdgeCode } from '../../sim/clients/platform/workerd.ts'
 import {
   DAY,
   type Device,
@@ -16,7 +17,6 @@ import {
   type TabOptions,
   type Team,
 } from '../../sim/clients/team.ts'
-import type { EdgeCode } from '../../sim/clients/platform/workerd.ts'
 
 const HANDLED = ['delivered', 'handled']
 

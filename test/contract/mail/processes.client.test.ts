@@ -8,9 +8,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import type { PersonEvent } from '../../mail/support/person.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { deviceDirectory } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const directory = deviceDirectory(1)
 let edge: LocalEdge

@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { openClient } from '../../support/clients/clients.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import { HttpOnlyProxy } from '../../support/network/http-only-proxy.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { reportOf } from '../../support/clients/report.ts'
 
 it('mail arrives through a proxy that blocks WebSockets', async () => {
   const edge = await LocalEdge.start()

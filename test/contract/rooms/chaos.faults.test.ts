@@ -6,8 +6,8 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type ReadyRoom, type ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { connect } from '../../support/clients/connect.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { seeded } from '../../support/seeded-random.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const CLIENTS = 8
 const CHAOS_MS = 15_000

@@ -1,11 +1,15 @@
 // Tests the calls of `waypost/server` that name a room, and how a room's members see the server.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { type Backend, createBackend, SERVER_USER_ID } from '../../../client/features/server/index.ts'
+import {
+  type Backend,
+  createBackend,
+  SERVER_USER_ID,
+} from '../../../client/features/server/index.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { IDENTITY_SECRET } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let backend: Backend

@@ -3,10 +3,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import { subscribe } from '../../features/topics/subscribers.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { subscribe } from '../../features/topics/subscribers.ts'
 
 let first: LocalEdge
 let second: LocalEdge

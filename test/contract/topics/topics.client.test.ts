@@ -4,10 +4,10 @@
 import { randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import { subscribe } from '../../features/topics/subscribers.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { subscribe } from '../../features/topics/subscribers.ts'
 
 const VARS = { TEST_TOPIC_SOCKETS_MAX: 2, NETWORK_VIEW: 'open', REPORT_EVERY_MS: 60_000 }
 let edge: LocalEdge

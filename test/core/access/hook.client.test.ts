@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { ACCESS_LEASE_MS } from '../../support/clients/tokens.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

@@ -5,6 +5,9 @@ import { createToken } from '../../../client/create-token.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { passFor } from '../../support/clients/passes.ts'
+import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import {
   createJoinFrame,
@@ -13,9 +16,6 @@ import {
   returningFrom,
   upgrade,
 } from '../../support/edge/socket.ts'
-import { passFor } from '../../support/clients/passes.ts'
-import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
-import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 

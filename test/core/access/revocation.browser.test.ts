@@ -1,10 +1,10 @@
 // Tests revoking a user's access while the user has a direct connection to another member.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { areLinked, openPair } from '../../support/pages/page-client.ts'
 import { ACCESS_LEASE_MS } from '../../support/clients/tokens.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { areLinked, openPair } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('a revoked user is removed from the room and loses its direct connection', async () => {
   const edge = await LocalEdge.start({

@@ -13,9 +13,8 @@ import {
   PASS_SUBPROTOCOL_PREFIX,
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
-import { checkAccess } from '../../../workers/routing/route-access.ts'
 import { isAdminToken } from '../../../workers/core/access/admin-token.ts'
+import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
 import type {
   AccessRule,
   EdgeContext,
@@ -23,10 +22,11 @@ import type {
   Env,
   Route,
 } from '../../../workers/core/feature.ts'
-import { leaseRoute } from '../../../workers/core/sockets.ts'
 import { settings } from '../../../workers/core/settings.ts'
-import { allowLimitOverrides } from '../../support/servers/limit-overrides.ts'
+import { leaseRoute } from '../../../workers/core/sockets.ts'
+import { checkAccess } from '../../../workers/routing/route-access.ts'
 import { hash, passFor, TEST_SECRET } from '../../support/clients/passes.ts'
+import { allowLimitOverrides } from '../../support/servers/limit-overrides.ts'
 
 allowLimitOverrides()
 

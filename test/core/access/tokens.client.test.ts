@@ -11,7 +11,6 @@ import { type Access, createToken } from '../../../client/create-token.ts'
 import { WaypostError } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import {
   CLOSED,
@@ -20,6 +19,7 @@ import {
   withAccess,
   withAccessFor,
 } from '../../support/clients/tokens.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const keys = { ES256: await generateKeyPair('ES256'), EdDSA: await generateKeyPair('EdDSA') }
 const jwks = {

@@ -4,8 +4,6 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
-import { TOKEN_COST, TOKENS_BURST } from '../../../protocol/rooms/server/limits.ts'
-import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   FRAME,
@@ -14,10 +12,12 @@ import {
   type RefusalCode,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
+import { TOKEN_COST, TOKENS_BURST } from '../../../protocol/rooms/server/limits.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
+import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
+import { createSubprotocols, passFor, readPass } from '../../support/clients/passes.ts'
 import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { createSubprotocols, passFor, readPass } from '../../support/clients/passes.ts'
-import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
 

@@ -2,8 +2,8 @@
 
 import { exports } from 'cloudflare:workers'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
+import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
 
 interface Asking extends Omit<RequestInit, 'cf'> {
   readonly from?: string

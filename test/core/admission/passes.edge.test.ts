@@ -25,10 +25,10 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { bidForPass, readPass } from '../../support/clients/passes.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { bidForPass, readPass } from '../../support/clients/passes.ts'
-import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]

@@ -4,11 +4,11 @@
 import { exports } from 'cloudflare:workers'
 import { afterEach, expect, it, vi } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { withCore } from '../../../workers/routing/core-feature.ts'
 import * as features from '../../../workers/features.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
+import { passFor, TEST_SECRET } from '../../support/clients/passes.ts'
 import { ADMIN_TOKEN, administered } from '../../support/edge/admin.ts'
 import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
-import { passFor, TEST_SECRET } from '../../support/clients/passes.ts'
 
 const PREVIOUS = 'the-secret-before-this-one-of-no-deployment-'
 const LOGS = ['log', 'info', 'warn', 'error', 'debug', 'trace'] as const

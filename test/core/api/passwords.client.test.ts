@@ -6,13 +6,13 @@ import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { getLinks } from '../../../client/core/internals.ts'
-import { RoomConnection } from '../../../client/rooms/room-connection.ts'
 import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
+import { RoomConnection } from '../../../client/rooms/room-connection.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { NodeMember, newJoin } from '../../support/clients/node-member.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 cheapenPasswords()
 

@@ -7,8 +7,8 @@ import type { ReadyWaypost } from '../../../client/index.ts'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
 import { newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { NodeMember } from '../../support/clients/node-member.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

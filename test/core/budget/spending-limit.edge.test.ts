@@ -1,11 +1,11 @@
 // Tests what an edge reports once its account has reached the spending limit for Durable Objects.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import { ServiceObject } from '../../../durable-objects/core/service-object.ts'
+import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 
 const CAUSE = 'spending limit for Durable Objects'
 

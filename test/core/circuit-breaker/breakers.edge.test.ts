@@ -4,11 +4,11 @@
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { createJoinFrame, refusedFor, RoomSocket, upgrade } from '../../support/edge/socket.ts'
+import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 
 async function joinRefusal(room: string) {
   const join = createJoinFrame()

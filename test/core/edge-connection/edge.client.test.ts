@@ -20,8 +20,8 @@ import {
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
 import { EPHEMERAL_PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { readPass } from '../../support/clients/passes.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const suite = await openSuite()
 const { hash, random } = suite

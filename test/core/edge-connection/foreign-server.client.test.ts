@@ -8,13 +8,13 @@ import { afterEach, describe, expect, it } from 'vitest'
 import type { RoomOptions } from '../../../client/index.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { offeredPass } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,
   SUBPROTOCOL,
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { offeredPass } from '../../../protocol/rooms/upgrade-headers.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import { passFor, subjectOfRequest } from '../../support/clients/passes.ts'
 import { reportOf } from '../../support/clients/report.ts'

@@ -2,11 +2,11 @@
 // tunnelled over HTTP.
 
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { HttpOnlyProxy } from '../../support/network/http-only-proxy.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { areLinked, openPair, PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -4,8 +4,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { type EdgeVars, LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/relay-client.ts'
+import { type EdgeVars, LocalEdge } from '../../support/servers/local-edge.ts'
 
 /** Room sizes cycle through this list. A room of twelve is large enough to use broadcasts. */
 const ROOM_SIZES = [4, 12, 4]

@@ -9,8 +9,8 @@ import { Edge } from '../../../client/core/edge/edge.ts'
 import type { Channel, HandleState, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 
 /** The two edges do not share a secret. */
 const OTHER_SECRET = { PASS_SECRET: toBase64url(crypto.getRandomValues(new Uint8Array(32))) }

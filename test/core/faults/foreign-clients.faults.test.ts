@@ -5,9 +5,9 @@ import { WebSocket as PartyWebSocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { NodeMember, newJoin, roomUrl, type SocketLike } from '../../support/clients/node-member.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 const members: NodeMember[] = []

@@ -4,13 +4,13 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { NodeMember, newJoin, roomUrl } from '../../support/clients/node-member.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
 import { RawSocket } from '../../support/network/raw-socket.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const CHUNK = 60_000
 // The total of 6.6 MB is 1.5 times the limit on unread bytes, but within a sender's burst

@@ -4,12 +4,12 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, it } from 'vitest'
+import { newIdentity } from '../../../client/core/identity/identity.ts'
+import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import {
   RECENT_CONNECTIONS_MAX,
   withDeviceSession,
 } from '../../../client/core/identity/load-identity.ts'
-import { newIdentity } from '../../../client/core/identity/identity.ts'
-import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { storageBelow } from '../../../client/core/identity/storage.ts'

@@ -2,10 +2,10 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { openPair, PageClient } from '../../support/pages/page-client.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { openPair, PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const PRESENCE_TIMEOUT_MS = 4_000
 

@@ -7,8 +7,8 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { ReadyRoom } from '../../../client/index.ts'
 import { root } from '../../../scripts/paths.ts'
-import { onPlainHttp, TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
+import { onPlainHttp, TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 declare global {

@@ -7,8 +7,9 @@ import {
   FLOOD_PEER_BURST,
 } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
-import { newPeer } from '../../support/edge/socket.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { createSubprotocols, passFor } from '../../support/clients/passes.ts'
+import { newPeer } from '../../support/edge/socket.ts'
 import {
   codes,
   newAddress,
@@ -16,7 +17,6 @@ import {
   openRoomSocket,
   requestRoute,
 } from '../admission/gate-requests.edge.ts'
-import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
 afterEach(() => vi.restoreAllMocks())

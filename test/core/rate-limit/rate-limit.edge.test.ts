@@ -6,12 +6,13 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { JOIN_HEADER } from '../../../protocol/rooms/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
-import { counters } from '../../../workers/core/metrics/counters.ts'
+import { JOIN_HEADER } from '../../../protocol/rooms/upgrade-headers.ts'
 import { getAddressOrPrefix } from '../../../workers/core/client-address.ts'
-import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { counters } from '../../../workers/core/metrics/counters.ts'
+import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../support/clients/passes.ts'
+import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import {
   codes,
   newAddress,
@@ -19,7 +20,6 @@ import {
   openRoomSocket,
   requestRoute,
 } from '../admission/gate-requests.edge.ts'
-import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const ONE = { RATE_ADDRESS_PER_SECOND: 1 }
 /** Each test begins a minute after the previous one, so that all limits are fresh. */

@@ -4,10 +4,10 @@ import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
-import { shedder } from '../../../workers/rate-limit/load-shedding.ts'
 import worker from '../../../workers/index.ts'
-import { newAddress, openRoomSocket, requestRoute } from '../admission/gate-requests.edge.ts'
+import { shedder } from '../../../workers/rate-limit/load-shedding.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { newAddress, openRoomSocket, requestRoute } from '../admission/gate-requests.edge.ts'
 
 /** Rate limits only slow this attack down, so the tests do without them. */
 const UNLIMITED = {

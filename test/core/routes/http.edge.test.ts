@@ -4,11 +4,11 @@ import { describe, expect, it, vi } from 'vitest'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import { Ledger } from '../../../protocol/core/edge/budget/machine.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { withCore } from '../../../workers/routing/core-feature.ts'
 import * as features from '../../../workers/features.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { ADMIN, administered } from '../../support/edge/admin.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
-import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const ask = async (path: string, init?: RequestInit) => {
   const response = await fetchDescribed(`https://edge.example${path}`, init)

@@ -2,11 +2,11 @@
 
 import { env, exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
-import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const TOKEN = 'A'.repeat(43)
 

@@ -2,9 +2,9 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
+import * as features from '../../../workers/features.ts'
 import { withCore } from '../../../workers/routing/core-feature.ts'
 import { openApiDocument } from '../../../workers/routing/openapi.ts'
-import * as features from '../../../workers/features.ts'
 import { expectDescribed, fetchDescribed } from '../../support/edge/openapi-response.ts'
 
 describe('GET /openapi.json', () => {

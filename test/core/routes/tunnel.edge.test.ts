@@ -20,12 +20,12 @@ import {
   KEEP_ALIVE_PONG,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../../workers/routing/tunnel.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
-import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 /**
  * Returns a function that reads events until one matches a predicate. That function returns

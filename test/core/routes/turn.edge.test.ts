@@ -11,9 +11,9 @@ import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table
 import { TURN_REQUESTS_BURST, TURN_REQUESTS_PER_SECOND } from '../../../protocol/core/edge/turn.ts'
 import { coturnServer, hmac, rankTurnServers } from '../../../workers/bootstrap/turn.ts'
 import type { RawCoreSettings } from '../../../workers/core/settings.ts'
-import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { passFor, type TestPass } from '../../support/clients/passes.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { passFor, type TestPass } from '../../support/clients/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 const STUN = { urls: ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478'] }
 const COTURN = {

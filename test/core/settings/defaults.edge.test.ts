@@ -2,10 +2,10 @@
 // settings enable them.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { withCore } from '../../../workers/routing/core-feature.ts'
 import { exportedFeatures } from '../../../workers/core/enabled.ts'
 import { OPTIONAL_FEATURES } from '../../../workers/core/optional-features.ts'
 import * as features from '../../../workers/features.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
 import { askWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const routes = withCore(features).flatMap(({ name, routes = {} }) =>

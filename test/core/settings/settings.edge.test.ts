@@ -4,8 +4,8 @@
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
-import { RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 
 async function ask(
   path: string,

@@ -3,8 +3,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Peer } from '../../../client/index.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 declare global {

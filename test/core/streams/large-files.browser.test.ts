@@ -1,12 +1,12 @@
 // Tests large files over several real connections between browsers.
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { firefoxPage } from '../../support/pages/firefox.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { pageScript, type ScriptedPage } from '../../support/pages/page-script.ts'
 import { needs } from '../../support/requirements.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 /** In blocks of 64 KiB. The first is just large enough for extra connections. */
 const LARGE = 17

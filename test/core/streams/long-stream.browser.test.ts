@@ -3,8 +3,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const BYTES = 21_000_000
 const CUTS = 5

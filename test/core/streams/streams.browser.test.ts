@@ -6,8 +6,8 @@ import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 declare global {
   /** This page’s end of the most recently opened stream. */

@@ -5,8 +5,8 @@ import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const MIB = 2 ** 20
 

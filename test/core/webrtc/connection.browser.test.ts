@@ -2,10 +2,10 @@
 // directly.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { areLinked, openPair, PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

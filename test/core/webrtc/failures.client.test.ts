@@ -2,8 +2,8 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { openRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

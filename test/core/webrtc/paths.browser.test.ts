@@ -3,8 +3,8 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

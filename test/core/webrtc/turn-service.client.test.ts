@@ -11,8 +11,8 @@ import {
   TURN_UPSTREAM_MS,
 } from '../../../protocol/core/edge/turn.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { passFor } from '../../support/clients/passes.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const TOKEN = 'a-token-nobody-but-the-service-shall-see'
 const GIVEN = {

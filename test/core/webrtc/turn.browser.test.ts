@@ -3,15 +3,15 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { coturnServer } from '../../../workers/bootstrap/turn.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'
-import { type EdgeVars, freePort, LocalEdge } from '../../support/servers/local-edge.ts'
-import { areLinked, PageClient } from '../../support/pages/page-client.ts'
-import { needs } from '../../support/requirements.ts'
 import { slowUdp } from '../../support/network/slow-udp.ts'
 import { StunServer } from '../../support/network/stun-server.ts'
 import { TURN_SECRET, TurnServer } from '../../support/network/turn-server.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { areLinked, PageClient } from '../../support/pages/page-client.ts'
+import { needs } from '../../support/requirements.ts'
+import { type EdgeVars, freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 
 const LIFETIME_MS = 6_000
 /** Maximum gap in delivery while connections are replaced and the old credentials expire. */

@@ -7,9 +7,9 @@
 import type { Page } from 'playwright-core'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
+import type { LongRun } from '../../support/long-run.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import type { LongRun } from '../../support/long-run.ts'
 
 declare global {
   var meeting: { readonly waypost: ReadyWaypost; readonly room: ReadyRoom }

@@ -6,8 +6,6 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { newMember, packMember, unpackMember } from '../../../protocol/rooms/server/member.ts'
-import { offeredJoin, offersWaypost } from '../../../protocol/rooms/upgrade-headers.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   FRAME,
@@ -15,6 +13,8 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
+import { newMember, packMember, unpackMember } from '../../../protocol/rooms/server/member.ts'
+import { offeredJoin, offersWaypost } from '../../../protocol/rooms/upgrade-headers.ts'
 import { cases } from '../../support/cases.ts'
 import { checkDecoder } from '../../support/decoder.ts'
 import { anyFrame, bytes, frameLike, member } from './arbitrary.ts'

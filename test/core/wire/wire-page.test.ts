@@ -7,12 +7,6 @@ import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { CARD, LINK_FRAME, PART } from '../../../protocol/core/link/frames.ts'
-import { ROOM_MESSAGE, readFrame } from '../../../protocol/rooms/delivery/frames.ts'
-import {
-  joinSubprotocols,
-  offeredJoin,
-  offeredPass,
-} from '../../../protocol/rooms/upgrade-headers.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   DECLINE,
@@ -27,6 +21,12 @@ import {
   type SignalFrame,
   tryDecodeSignal,
 } from '../../../protocol/core/wire/signal-frames.ts'
+import { ROOM_MESSAGE, readFrame } from '../../../protocol/rooms/delivery/frames.ts'
+import {
+  joinSubprotocols,
+  offeredJoin,
+  offeredPass,
+} from '../../../protocol/rooms/upgrade-headers.ts'
 import { readPass } from '../../support/clients/passes.ts'
 import {
   annotated,

@@ -20,8 +20,8 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { signRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { passFor } from '../../support/clients/passes.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const [RAW, LIBP2P_KEY, SHA2_256] = [0x55, 0x72, 0x12]
 const ADDRESS = '/dns4/peer.example/tcp/443/wss'

@@ -3,9 +3,9 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openDht } from '../../../client/dht/index.ts'
 import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/node-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const FAILURES_MAX = 100
 const PATIENCE = { timeout: 20_000 }

@@ -5,9 +5,9 @@ import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { DhtQueries, type DhtSource } from '../../../client/dht/queries.ts'
 import type { DhtAnswer } from '../../../protocol/dht/types.ts'
 import { codeOf } from '../../support/clients/clients.ts'
-import { deviceClock } from '../../support/time/device-clock.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { deviceClock } from '../../support/time/device-clock.ts'
 import { type DhtPeer, openPeer, openPeers } from '../clients.ts'
 
 let edge: LocalEdge

@@ -11,8 +11,8 @@ import { HELLO, loadLocalNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
-import { deviceClock } from '../../support/time/device-clock.ts'
 import { stubHost } from '../../support/clients/stub-host.ts'
+import { deviceClock } from '../../support/time/device-clock.ts'
 
 /** Returns a client's mesh, along with functions that act as another peer. */
 async function neighbour(sendError?: WaypostError) {

@@ -4,9 +4,9 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { Roster } from '../../../protocol/rooms/client/roster.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -1,10 +1,14 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { decodeMessage, decodeProposal, PROOF } from '../../../protocol/experimental/agreement/crypto/wire.ts'
-import { EDGE_FRAME } from '../../../protocol/experimental/agreement/edge-frames.ts'
 import { tryDecode } from '../../../protocol/core/base/codec.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
+import {
+  decodeMessage,
+  decodeProposal,
+  PROOF,
+} from '../../../protocol/experimental/agreement/crypto/wire.ts'
+import { EDGE_FRAME } from '../../../protocol/experimental/agreement/edge-frames.ts'
 import { type Decoders, ofCodec } from '../../support/decoder.ts'
 
 export const decoders: Decoders = {

@@ -4,7 +4,12 @@
 import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../../client/core/edge/feature-socket.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { roomHash, signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import {
+  roomHash,
+  signProposal,
+} from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import { EDGE_FRAME } from '../../../protocol/experimental/agreement/edge-frames.ts'
 import { Epoch } from '../../../protocol/experimental/agreement/epoch.ts'
@@ -15,8 +20,6 @@ import {
   VALIDATORS_MAX,
 } from '../../../protocol/experimental/agreement/limits.ts'
 import { sortPeers } from '../../../protocol/experimental/agreement/peer-order.ts'
-import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
-import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { certify, realId, realProposal } from './signed-history.ts'

@@ -3,9 +3,9 @@
 
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { ApprovalRequests } from '../../../client/experimental/agreement/approvals.ts'
 import { checkValidatorCount } from '../../../client/experimental/agreement/members.ts'
-import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { checkMessage } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import {
   decodeMessage,

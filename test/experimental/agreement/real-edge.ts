@@ -2,8 +2,8 @@
 
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 import type { Command } from './voter-thread.ts'
 

@@ -2,11 +2,15 @@
 // individual messages.
 
 import { expect, it } from 'vitest'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { ORIGINAL_DEVICE } from '../../../protocol/experimental/agreement/epoch.ts'
 import { withdrawalKey } from '../../../protocol/experimental/agreement/keys.ts'
 import { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import type { MemberEffect } from '../../../protocol/experimental/agreement/member/types.ts'
-import { type Applicant, nextMembers } from '../../../protocol/experimental/agreement/network-members.ts'
+import {
+  type Applicant,
+  nextMembers,
+} from '../../../protocol/experimental/agreement/network-members.ts'
 import { matchesRoom, NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import {
   type Certificate,
@@ -15,7 +19,6 @@ import {
   type Phase,
   type SignedProposal,
 } from '../../../protocol/experimental/agreement/types.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { Random } from '../../sim/random.ts'
 import { EDGE_KEY, type Peer, voteOf, World } from './simulation/world.ts'
 

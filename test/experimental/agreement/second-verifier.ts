@@ -1,5 +1,6 @@
-// An independent proof verifier, written from the formats in protocol/experimental/agreement/README.md. It
-// imports nothing, and uses the platform's ML-DSA and Ed25519.
+// An independent proof verifier, written from the formats in
+// protocol/experimental/agreement/README.md. It imports nothing, and uses the platform's ML-DSA and
+// Ed25519.
 
 export interface Verified {
   readonly number: number

@@ -1,19 +1,26 @@
 // Re-signs simulated decisions with real ML-DSA keys, and compares the two verifiers on the
 // resulting proofs.
 
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { toDecision } from '../../../client/experimental/agreement/decisions.ts'
 import { verifyDecision } from '../../../client/experimental/agreement/index.ts'
-import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import { signBallot, signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
-import { Epoch } from '../../../protocol/experimental/agreement/epoch.ts'
-import { sortPeers } from '../../../protocol/experimental/agreement/peer-order.ts'
-import type { Ballot, Certificate, SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import { encodeValue } from '../../../protocol/experimental/agreement/values.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import {
+  signBallot,
+  signProposal,
+} from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import { Epoch } from '../../../protocol/experimental/agreement/epoch.ts'
+import { sortPeers } from '../../../protocol/experimental/agreement/peer-order.ts'
+import type {
+  Ballot,
+  Certificate,
+  SignedProposal,
+} from '../../../protocol/experimental/agreement/types.ts'
+import { encodeValue } from '../../../protocol/experimental/agreement/values.ts'
 import { verifyProof } from './second-verifier.ts'
 import { attacked } from './simulation/scenarios.ts'
 import { EDGE_KEY, type World } from './simulation/world.ts'

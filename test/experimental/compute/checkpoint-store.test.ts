@@ -1,10 +1,10 @@
 // Tests which checkpoints a device evicts to stay within its size limit.
 
 import { expect, it, vi } from 'vitest'
-import { CheckpointStore } from '../../../client/experimental/compute/checkpoint-store.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import type { DhtCalls } from '../../../client/dht/index.ts'
+import { CheckpointStore } from '../../../client/experimental/compute/checkpoint-store.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 
 it('a full store evicts for a new checkpoint, but not for one that it already has', async () => {

@@ -4,8 +4,8 @@
 import { Worker } from 'node:worker_threads'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { openCompute } from '../../../client/experimental/compute/index.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { allMet, mapTogether, openComputeIn, trainTogether } from './pages.ts'
 

@@ -3,17 +3,17 @@
 
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
-import { yieldToReliableMessages } from '../../../client/features/connections/index.ts'
 import type { PeerId } from '../../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { encodeFrame } from '../../../protocol/experimental/compute/frames.ts'
+import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
+import { yieldToReliableMessages } from '../../../client/features/connections/index.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
+import { encodeFrame } from '../../../protocol/experimental/compute/frames.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import type { Report } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -7,10 +7,17 @@ import {
   decodeValues,
   encodeLeavingResidual,
 } from '../../../protocol/experimental/compute/averaging/compression.ts'
-import { deinterleave, interleave } from '../../../protocol/experimental/compute/averaging/interleave.ts'
+import {
+  deinterleave,
+  interleave,
+} from '../../../protocol/experimental/compute/averaging/interleave.ts'
 import { segmentBounds } from '../../../protocol/experimental/compute/averaging/uplinks.ts'
 import { robustMeanInPlace } from '../../../protocol/experimental/compute/averaging/vectors.ts'
-import { encodeFrame, type Frame, tryDecodeFrame } from '../../../protocol/experimental/compute/frames.ts'
+import {
+  encodeFrame,
+  type Frame,
+  tryDecodeFrame,
+} from '../../../protocol/experimental/compute/frames.ts'
 import { cases } from '../../support/cases.ts'
 
 const vectors = fc.float32Array({

@@ -1,9 +1,9 @@
 // Runs compute with eight pages, and runs simulations that would take too long for `npm test`.
 
 import { behind } from '../../nat/long-runs.ts'
+import type { LongRun, LongRunResult, LongRuns } from '../../support/long-run.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import type { LongRun, LongRunResult, LongRuns } from '../../support/long-run.ts'
 import { compareRows } from './latency-rows.ts'
 import { type Joining, mapTogether, trainTogether } from './pages.ts'
 import { roundsToLearn, withLosses } from './scenarios.ts'

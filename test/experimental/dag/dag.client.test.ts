@@ -1,15 +1,15 @@
 // Tests the DAG with real clients, real signatures and an edge in workerd.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { getFeatureHost } from '../../../client/core/index.ts'
 import { getAgreementAccess } from '../../../client/experimental/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import { verifyVertex } from '../../../client/experimental/dag/index.ts'
-import { signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { encode } from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { signProposal } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
 import { CONTENT, deriveScope, MESSAGE } from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { codeOf, openRoom } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

@@ -5,7 +5,12 @@ import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { decode } from '../../../protocol/core/base/codec.ts'
 import { fromHex } from '../../../protocol/core/base/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { computeOutcome, copyData, FIRST_CHECKPOINT, totalBytes } from '../../../protocol/experimental/dag/batch.ts'
+import {
+  computeOutcome,
+  copyData,
+  FIRST_CHECKPOINT,
+  totalBytes,
+} from '../../../protocol/experimental/dag/batch.ts'
 import { ORDER, type Vertex } from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../../protocol/experimental/dag/limits.ts'
 import {

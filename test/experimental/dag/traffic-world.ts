@@ -4,17 +4,24 @@
 // Signatures are simulated, but verifying one takes time, so a slow device builds up a backlog. As
 // in the client, the agreement has one queue, and the DAG has one for each sender.
 
-import type { MemberMachine } from '../../../protocol/experimental/agreement/member/machine.ts'
-import type { MemberEffect, MemberInput } from '../../../protocol/experimental/agreement/member/types.ts'
-import type * as agreement from '../../../protocol/experimental/agreement/types.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
-import { computeDigest, encodeMessage, type Message } from '../../../protocol/experimental/dag/crypto/wire.ts'
+import type { MemberMachine } from '../../../protocol/experimental/agreement/member/machine.ts'
+import type {
+  MemberEffect,
+  MemberInput,
+} from '../../../protocol/experimental/agreement/member/types.ts'
+import type * as agreement from '../../../protocol/experimental/agreement/types.ts'
+import {
+  computeDigest,
+  encodeMessage,
+  type Message,
+} from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { DagMachine } from '../../../protocol/experimental/dag/machine.ts'
 import type { DagEffect, DagInput } from '../../../protocol/experimental/dag/types.ts'
-import { World as AgreementWorld, type Peer } from '../agreement/simulation/world.ts'
 import { Random } from '../../sim/random.ts'
+import { World as AgreementWorld, type Peer } from '../agreement/simulation/world.ts'
 
 /** The real sizes of a key with its signature, and of a vertex with a small value. */
 const SIGNED_BYTES = 5_294

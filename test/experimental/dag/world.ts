@@ -6,8 +6,17 @@
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { type Apply, type Batch, computeOutcome, copyData } from '../../../protocol/experimental/dag/batch.ts'
-import { computeDigest, type Message, type Vertex } from '../../../protocol/experimental/dag/crypto/wire.ts'
+import {
+  type Apply,
+  type Batch,
+  computeOutcome,
+  copyData,
+} from '../../../protocol/experimental/dag/batch.ts'
+import {
+  computeDigest,
+  type Message,
+  type Vertex,
+} from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { DagMachine } from '../../../protocol/experimental/dag/machine.ts'
 import type { Peer } from '../../../protocol/experimental/dag/requests.ts'
 import type { DagEffect, DagInput } from '../../../protocol/experimental/dag/types.ts'

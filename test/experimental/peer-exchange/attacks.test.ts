@@ -2,7 +2,10 @@
 
 import { describe, expect, it } from 'vitest'
 import { REFERRED_EDGES_STORED_MAX } from '../../../protocol/core/failover/limits.ts'
-import { PEX_AGAIN_MS, PEX_ANSWER_MS } from '../../../protocol/experimental/peer-exchange/contact.ts'
+import {
+  PEX_AGAIN_MS,
+  PEX_ANSWER_MS,
+} from '../../../protocol/experimental/peer-exchange/contact.ts'
 import { PEX_EDGES_PER_REFERRER_MAX } from '../../../protocol/experimental/peer-exchange/edge-table.ts'
 import { encodePex } from '../../../protocol/experimental/peer-exchange/frames.ts'
 import { PEX_EVERY_MS } from '../../../protocol/experimental/peer-exchange/machine.ts'

@@ -1,5 +1,5 @@
-// Runs the examples in protocol/experimental/peer-exchange/README.md. Frames must be the same after encoding and
-// decoding, and malformed bytes must be rejected.
+// Runs the examples in protocol/experimental/peer-exchange/README.md. Frames must be the same after
+// encoding and decoding, and malformed bytes must be rejected.
 
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'

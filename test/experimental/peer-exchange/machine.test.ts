@@ -3,8 +3,14 @@
 
 import { describe, expect, it } from 'vitest'
 import { REFERRED_EDGE_RETENTION_MS } from '../../../protocol/core/failover/limits.ts'
-import { PEX_AGAIN_MS, PEX_ANSWER_MS } from '../../../protocol/experimental/peer-exchange/contact.ts'
-import { PEX_EVERY_MS, PEX_LINKS_MAX } from '../../../protocol/experimental/peer-exchange/machine.ts'
+import {
+  PEX_AGAIN_MS,
+  PEX_ANSWER_MS,
+} from '../../../protocol/experimental/peer-exchange/contact.ts'
+import {
+  PEX_EVERY_MS,
+  PEX_LINKS_MAX,
+} from '../../../protocol/experimental/peer-exchange/machine.ts'
 import { announcement, HOUR_MS, named, Scenario, verifyFake } from './neighbours.ts'
 
 describe('peer exchange sending requests', () => {

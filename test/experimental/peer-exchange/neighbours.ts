@@ -2,7 +2,11 @@
 // contain the peer's name, and those that are marked as forged fail verification.
 
 import type { ReferredEdge } from '../../../protocol/experimental/peer-exchange/edge-table.ts'
-import { encodePex, type PexFrame, tryDecodePex } from '../../../protocol/experimental/peer-exchange/frames.ts'
+import {
+  encodePex,
+  type PexFrame,
+  tryDecodePex,
+} from '../../../protocol/experimental/peer-exchange/frames.ts'
 import { PeerExchangeMachine } from '../../../protocol/experimental/peer-exchange/machine.ts'
 import type { AnnouncedPeer } from '../../../protocol/experimental/peer-exchange/peer-table.ts'
 import type {

@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { PageClient } from '../../support/pages/page-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const OTHER_SECRET = { PASS_SECRET: toBase64url(crypto.getRandomValues(new Uint8Array(32))) }
 

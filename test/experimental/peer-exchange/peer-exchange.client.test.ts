@@ -9,8 +9,8 @@ import type { ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type DhtPeer, openPeer } from '../../dht/clients.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 /** The second edge has its own pass secret, because it is an independent deployment. */
 const OTHER_SECRET = { PASS_SECRET: toBase64url(crypto.getRandomValues(new Uint8Array(32))) }

@@ -5,18 +5,22 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hold } from '../../../client/features/connections/index.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { type KeepRequest, startPeer } from '../../../client/experimental/peer/index.ts'
-import { nodeStatus } from '../../../client/node.ts'
+import { hold } from '../../../client/features/connections/index.ts'
+import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { encodeFrame, toEndpointKey, tryDecodeFrame } from '../../../protocol/features/connections/frames.ts'
-import { newRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { nodeStatus } from '../../../client/node.ts'
+import {
+  encodeFrame,
+  toEndpointKey,
+  tryDecodeFrame,
+} from '../../../protocol/features/connections/frames.ts'
 import { openNode, transportsOf } from '../../features/node/peers.ts'
 import { TestRouter } from '../../features/node/router.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { PeerProcess } from './peer-process.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-peer-'))

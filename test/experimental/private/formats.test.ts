@@ -6,17 +6,27 @@ import { expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { encodePutRequest } from '../../../protocol/mail/put-request.ts'
 import { encodeAddress, tryDecodeAddress } from '../../../protocol/experimental/private/address.ts'
-import { openBox, type Payload, sealBoxes } from '../../../protocol/experimental/private/crypto/boxes.ts'
-import { openPrivateEnvelope, sealPrivateEnvelope } from '../../../protocol/experimental/private/crypto/envelope.ts'
-import { readHopRecord, signHopRecord } from '../../../protocol/experimental/private/crypto/hop-record.ts'
+import {
+  openBox,
+  type Payload,
+  sealBoxes,
+} from '../../../protocol/experimental/private/crypto/boxes.ts'
+import {
+  openPrivateEnvelope,
+  sealPrivateEnvelope,
+} from '../../../protocol/experimental/private/crypto/envelope.ts'
+import {
+  readHopRecord,
+  signHopRecord,
+} from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
 import {
   encodeRouteFrame,
   type RouteFrame,
   tryDecodeRouteFrame,
 } from '../../../protocol/experimental/private/frames.ts'
+import { encodePutRequest } from '../../../protocol/mail/put-request.ts'
 import { digest, fixedSuite } from '../../core/crypto/golden.ts'
 
 const filled = (byte: number, length = 32) => new Uint8Array(length).fill(byte)

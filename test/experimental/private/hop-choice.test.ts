@@ -3,7 +3,10 @@
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Hop } from '../../../protocol/experimental/private/directory.ts'
-import { type ChoicePorts, HopChoice } from '../../../protocol/experimental/private/sender/hop-choice.ts'
+import {
+  type ChoicePorts,
+  HopChoice,
+} from '../../../protocol/experimental/private/sender/hop-choice.ts'
 
 const hop = (id: string, asn = 0, country = ''): Hop => ({
   id: id as PeerId,

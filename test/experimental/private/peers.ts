@@ -2,13 +2,13 @@
 // edge.
 
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import {
   openPrivateRoutes,
   type PrivateChannel,
   type PrivateRoutes,
   type PrivateRoutesOptions,
 } from '../../../client/experimental/private/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import { toySuite } from '../../sim/toy-suite.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'

@@ -6,7 +6,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { openPrivateRoutes, type PrivateRoutesOptions } from '../../../client/experimental/private/index.ts'
+import {
+  openPrivateRoutes,
+  type PrivateRoutesOptions,
+} from '../../../client/experimental/private/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { codeOf } from '../../support/clients/clients.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'

@@ -6,15 +6,18 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
+import {
+  confirmationId,
+  privateMailboxId,
+} from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
+import type { HopList } from '../../../protocol/experimental/private/directory.ts'
 import { accessMac, envelopeHash, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../../protocol/mail/put-request.ts'
-import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
-import { confirmationId, privateMailboxId } from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
-import type { HopList } from '../../../protocol/experimental/private/directory.ts'
+import { hash, passFor } from '../../support/clients/passes.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { hash, passFor } from '../../support/clients/passes.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
 const directoryOf = (network: string) =>

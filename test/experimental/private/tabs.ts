@@ -5,9 +5,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import type { PrivateRoutes } from '../../../client/experimental/private/index.ts'
 import { LAYERS } from '../../../protocol/experimental/private/directory.ts'
+import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'
 import { openPeer, type PrivatePeer } from './peers.ts'
 
 declare global {

@@ -1,6 +1,12 @@
 // The budget of attachments must fit the Free plan beside the core's, however long it is used.
 
 import { expect, it } from 'vitest'
+import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import {
+  NETWORK_BUDGET,
+  readScales,
+  STORED_BYTES_MAX,
+} from '../../../protocol/core/edge/budget/limits.ts'
 import {
   ATTACHMENTS_STORED_BYTES_MAX,
   charge,
@@ -8,12 +14,6 @@ import {
   NO_UPLOADS,
   uploadCost,
 } from '../../../protocol/features/attachments/budget.ts'
-import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import {
-  NETWORK_BUDGET,
-  readScales,
-  STORED_BYTES_MAX,
-} from '../../../protocol/core/edge/budget/limits.ts'
 
 const PHOTO = uploadCost(3_000_000)
 

@@ -1,12 +1,12 @@
 // Tests that the cache of attachments stays bounded.
 
 import { expect, it } from 'vitest'
+import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import {
   CACHE_BYTES_MAX,
   cacheChunk,
   readCachedChunk,
 } from '../../../client/features/attachments/chunk-cache.ts'
-import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 
 it('deletes the oldest chunks that no longer fit, and counts a repeated chunk once', async () => {
   const storage = memoryStorage()

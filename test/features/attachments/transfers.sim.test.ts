@@ -3,11 +3,10 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { Attachment, AttachmentTransferOptions } from '../../../client/attachments.ts'
 import type { Waypost } from '../../../client/index.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { type UploadTotals, uploadCost } from '../../../protocol/features/attachments/budget.ts'
 import { CHUNK_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
-import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { createFile } from '../documents/simulated-file.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import {
   errorCode,
@@ -18,6 +17,7 @@ import {
   type Tab,
   type Team,
 } from '../../sim/clients/team.ts'
+import { createFile } from '../documents/simulated-file.ts'
 
 const STEP_MS = 100
 

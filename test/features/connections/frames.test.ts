@@ -3,6 +3,8 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applySettings } from '../../../client/features/connections/connections.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   encodeFrame,
   type Frame,
@@ -10,9 +12,10 @@ import {
   tryDecodeFrame,
 } from '../../../protocol/features/connections/frames.ts'
 import { INTRODUCTIONS_MAX } from '../../../protocol/features/connections/limits.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../../protocol/features/connections/settings.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../protocol/features/connections/settings.ts'
 import { cases } from '../../support/cases.ts'
 
 const peer = toEndpointKey({

@@ -1,7 +1,11 @@
 // Tests bandwidth limits and shares with the streams and messages of whole clients.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import type { ConnectionSettings, configure, Share } from '../../../client/features/connections/index.ts'
+import type {
+  ConnectionSettings,
+  configure,
+  Share,
+} from '../../../client/features/connections/index.ts'
 import { LinkScene } from '../../sim/clients/link-scene.ts'
 
 type Scene = LinkScene<{ configure: typeof configure }>

@@ -1,6 +1,5 @@
 // Two link machines with path monitors, joined by a relay and a direct carrier in virtual time.
 
-import { PathMonitor } from '../../../protocol/features/connections/paths/path-monitor.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import { LINK_TTL_MS, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
@@ -11,6 +10,7 @@ import {
   Received,
 } from '../../../protocol/core/link/machine.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { PathMonitor } from '../../../protocol/features/connections/paths/path-monitor.ts'
 
 type Transmission = Extract<LinkEffect, { kind: 'transmit' }>
 

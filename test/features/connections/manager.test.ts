@@ -6,7 +6,10 @@ import {
   type LinkReport,
   type ManagerInput,
 } from '../../../protocol/features/connections/manager/machine.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../../protocol/features/connections/settings.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../protocol/features/connections/settings.ts'
 
 /**
  * A connection manager whose links the test controls. Its effects are logged as text, with the time

@@ -3,17 +3,17 @@
 
 import { describe, expect, it } from 'vitest'
 import {
+  type Candidate,
+  type GatheringResult,
+  inferNatType,
+} from '../../../protocol/core/webrtc/paths/nat.ts'
+import {
   fastestServer,
   type Profile,
   parseProfile,
   serversToTime,
   skipReason,
 } from '../../../protocol/features/connections/paths/profile.ts'
-import {
-  type Candidate,
-  type GatheringResult,
-  inferNatType,
-} from '../../../protocol/core/webrtc/paths/nat.ts'
 
 const host: Candidate = { type: 'host', address: 'a.local', port: 50_000, foundation: '1' }
 const mapped = (port: number, foundation = '2', address = '203.0.113.7'): Candidate => ({

@@ -2,14 +2,9 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import {
-  isOwnEntry,
-  ORIGIN_BYTES,
-  readOrigin,
-  toGridCell,
-} from '../../../protocol/rooms/origin.ts'
-import { createJoinFrame, newPeer, RoomSocket } from '../../support/edge/socket.ts'
+import { isOwnEntry, ORIGIN_BYTES, readOrigin, toGridCell } from '../../../protocol/rooms/origin.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
+import { createJoinFrame, newPeer, RoomSocket } from '../../support/edge/socket.ts'
 
 const BERLIN = { latitude: '52.5', longitude: '13.4', asn: 3320 }
 const TOKYO = { latitude: '35.7', longitude: '139.7', asn: 2516 }

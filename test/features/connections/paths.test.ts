@@ -1,8 +1,8 @@
 // Tests how links measure their paths, choose between them, and repeat datagrams.
 
 import { describe, expect, it } from 'vitest'
-import { COMPARE_EVERY_MS } from '../../../protocol/features/connections/paths/path-choice.ts'
 import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { COMPARE_EVERY_MS } from '../../../protocol/features/connections/paths/path-choice.ts'
 import { LOSS_HEALTHY } from '../../../protocol/features/monitoring/limits.ts'
 import { Random } from '../../sim/random.ts'
 import { LinkedPair } from './linked-pair.ts'

@@ -6,10 +6,13 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
-import { signRequest, verifyRequest } from '../../../client/features/connections/circuit-requests.ts'
+import { getFeatureHost } from '../../../client/core/index.ts'
+import {
+  signRequest,
+  verifyRequest,
+} from '../../../client/features/connections/circuit-requests.ts'
 import { configure, hold, rankEdges } from '../../../client/features/connections/index.ts'
 import type { ConnectionsStatus } from '../../../client/features/connections/types.ts'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import type { Peer, ReadyWaypost } from '../../../client/index.ts'
 import {
   type CircuitFrame,
@@ -17,12 +20,12 @@ import {
   toEndpointKey,
   tryDecodeFrame,
 } from '../../../protocol/features/connections/frames.ts'
-import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
-import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 
 const patiently = { timeout: 60_000 }
 

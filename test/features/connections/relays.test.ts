@@ -10,8 +10,15 @@ import {
   RequestGuard,
   type RoomMember,
 } from '../../../protocol/features/connections/forwarder-table.ts'
-import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../../protocol/features/connections/frames.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../../protocol/features/connections/settings.ts'
+import {
+  encodeFrame,
+  type RelayOffer,
+  tryDecodeFrame,
+} from '../../../protocol/features/connections/frames.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../protocol/features/connections/settings.ts'
 import { expectReleased } from '../../support/released.ts'
 import { seeded } from '../../support/seeded-random.ts'
 

@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { configure } from '../../../client/features/connections/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, openRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -23,7 +23,13 @@ import {
   VERSION_PAGE,
 } from '../../../protocol/features/documents/frames.ts'
 import { SHARE } from '../../../protocol/features/documents/shares.ts'
-import { type Decoders, ofCodec, ofText, rejectingWith, unlessEmpty } from '../../support/decoder.ts'
+import {
+  type Decoders,
+  ofCodec,
+  ofText,
+  rejectingWith,
+  unlessEmpty,
+} from '../../support/decoder.ts'
 
 const KINDS = ['create', 'invite', 'add', 'join', 'replace', 'leave', 'remove'] as const
 

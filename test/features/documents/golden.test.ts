@@ -5,7 +5,11 @@
 import { expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { memberRecord } from '../../../protocol/features/documents/crypto/member-keys.ts'
-import { checkpointBody, encodeLogEntry, LOG_START } from '../../../protocol/features/documents/entry.ts'
+import {
+  checkpointBody,
+  encodeLogEntry,
+  LOG_START,
+} from '../../../protocol/features/documents/entry.ts'
 import { SEALING_KEY_CONTEXT } from '../../../protocol/features/users/published-keys.ts'
 import { digest } from '../../core/crypto/golden.ts'
 import { Members } from './members.ts'

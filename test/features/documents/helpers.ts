@@ -2,7 +2,10 @@
 
 import { expect } from 'vitest'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { type DocumentAccess, deriveMemberAccess } from '../../../client/features/documents/access.ts'
+import {
+  type DocumentAccess,
+  deriveMemberAccess,
+} from '../../../client/features/documents/access.ts'
 import { type DocumentUrl, parseUrl } from '../../../client/features/documents/document-url.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'

@@ -1,6 +1,6 @@
 // A member with a modified client. Its tab runs only the core, which gets it passes, tokens and
-// links. It speaks the format of protocol/features/documents/README.md by itself, and reads the ACL from
-// the edge's rows, as if the edge were on its side.
+// links. It speaks the format of protocol/features/documents/README.md by itself, and reads the ACL
+// from the edge's rows, as if the edge were on its side.
 
 import type { FeatureHost, FeatureSocket } from '../../../client/core/index.ts'
 import type { Role } from '../../../client/features/documents/index.ts'
@@ -10,7 +10,10 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { deriveDocumentKey, type MemberKeys } from '../../../protocol/features/documents/crypto/member-keys.ts'
+import {
+  deriveDocumentKey,
+  type MemberKeys,
+} from '../../../protocol/features/documents/crypto/member-keys.ts'
 import {
   checkpointBody,
   encodeLogEntry,

@@ -1,5 +1,5 @@
-// Members of a document that are built from protocol/features/documents alone. Unlike the client, they sign
-// whatever a test asks for, and leave it to the receiver to refuse it.
+// Members of a document that are built from protocol/features/documents alone. Unlike the client,
+// they sign whatever a test asks for, and leave it to the receiver to refuse it.
 
 import { concat, equalBytes, Writer } from '../../../protocol/core/base/bytes.ts'
 import { NO_BYTES, SECOND_MS } from '../../../protocol/core/base/units.ts'

@@ -7,7 +7,10 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
-import { type MemberKeys, memberKeys } from '../../../protocol/features/documents/crypto/member-keys.ts'
+import {
+  type MemberKeys,
+  memberKeys,
+} from '../../../protocol/features/documents/crypto/member-keys.ts'
 import {
   type EntryKind,
   encodedSize,
@@ -28,6 +31,7 @@ import { type DocumentCopy, openCopy } from '../../sim/clients/document-copy.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import { ABNORMAL_CLOSE } from '../../sim/clients/platform/network.ts'
 import { toyCrypto } from '../../sim/clients/platform/platform.ts'
+import type { ServerSocket } from '../../sim/clients/platform/workerd.ts'
 import {
   type Device,
   MINUTE,
@@ -37,7 +41,6 @@ import {
   type Team,
   type TeamOptions,
 } from '../../sim/clients/team.ts'
-import type { ServerSocket } from '../../sim/clients/platform/workerd.ts'
 import { Member } from './members.ts'
 
 /** The name under which Ada creates the document. */

@@ -1,7 +1,11 @@
 // When a call counts as blocked, and which reason it gives.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { BlockageWatch, CONNECT_MS_MAX, diagnoseBlockage } from '../../../client/features/media/blockage.ts'
+import {
+  BlockageWatch,
+  CONNECT_MS_MAX,
+  diagnoseBlockage,
+} from '../../../client/features/media/blockage.ts'
 
 const HOST = 'a=candidate:1 1 udp 1 10.0.0.2 4000 typ host'
 const RELAY = 'a=candidate:2 1 udp 1 198.51.100.20 5000 typ relay'

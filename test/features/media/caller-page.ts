@@ -2,8 +2,8 @@
 // with the browser's own statistics.
 
 import type { RoomCall } from '../../../client/calls.ts'
-import type { ClientOptions, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import type { CallStatus } from '../../../client/features/media/call.ts'
+import type { ClientOptions, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 
 const connections: RTCPeerConnection[] = []
 const messages: string[] = []

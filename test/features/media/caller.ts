@@ -12,7 +12,10 @@ export type Caller = <Name extends keyof Actions>(
 ) => Promise<Awaited<ReturnType<Actions[Name]>>>
 
 export async function createCaller(page: ScriptedPage): Promise<Caller> {
-  const script = await pageScript('caller', `export { actions } from './test/features/media/caller-page.ts'`)
+  const script = await pageScript(
+    'caller',
+    `export { actions } from './test/features/media/caller-page.ts'`,
+  )
   await page.evaluate(`${script};0`)
   return ((name, ...args) =>
     page.evaluate(`caller.actions.${name}(...${JSON.stringify(args)})`)) as Caller

@@ -6,8 +6,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { RoomCall } from '../../../client/calls.ts'
 import type { Endpoint } from '../../../client/core/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 interface Received {

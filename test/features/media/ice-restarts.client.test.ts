@@ -2,7 +2,10 @@
 // between Firefox and Chromium.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { withCurrentRole, withLowHostPriority } from '../../../client/features/media/ice-restarts.ts'
+import {
+  withCurrentRole,
+  withLowHostPriority,
+} from '../../../client/features/media/ice-restarts.ts'
 
 const sdp = (role: string) => `v=0\r\nm=audio\r\na=setup:${role}\r\nm=video\r\na=setup:${role}\r\n`
 

@@ -6,10 +6,10 @@ import { availableParallelism, loadavg } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { behind } from '../../nat/long-runs.ts'
 import { LAB_TURN } from '../../nat/turn.ts'
+import type { LongRun, LongRuns } from '../../support/long-run.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { FIREFOX, firefoxPage } from '../../support/pages/firefox.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import type { LongRun, LongRuns } from '../../support/long-run.ts'
 import {
   type Caller,
   checkChatPath,

@@ -3,11 +3,11 @@
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { AttemptInfo } from '../../../protocol/core/edge/bootstrap.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
-import { comingFrom, LocalEdge } from '../../support/servers/local-edge.ts'
-import { areLinked, PageClient } from '../../support/pages/page-client.ts'
 import { passFor } from '../../support/clients/passes.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { areLinked, PageClient } from '../../support/pages/page-client.ts'
+import { comingFrom, LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

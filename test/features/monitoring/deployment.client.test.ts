@@ -2,9 +2,9 @@
 
 import { expect, it } from 'vitest'
 import { codeOf, openRoom } from '../../support/clients/clients.ts'
+import { CLOSED } from '../../support/clients/tokens.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { CLOSED } from '../../support/clients/tokens.ts'
 
 it('the deployment metrics show the links, errors and offline time of real clients', async () => {
   const edge = await LocalEdge.start({ vars: { REPORT_EVERY_MS: 400, NETWORK_VIEW: 'open' } })

@@ -4,7 +4,10 @@
 
 import { env } from 'cloudflare:workers'
 import { afterAll } from 'vitest'
-import { FLUSH_AFTER_MS, flushMetrics } from '../../../workers/features/monitoring/isolate-report.ts'
+import {
+  FLUSH_AFTER_MS,
+  flushMetrics,
+} from '../../../workers/features/monitoring/isolate-report.ts'
 
 const STEP_MS = 100
 const wait = scheduler.wait.bind(scheduler)

@@ -4,7 +4,10 @@
 import { describe, expect, it } from 'vitest'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Alerts } from '../../../protocol/features/monitoring/alerts.ts'
-import { encodeReport, tryDecodeReport } from '../../../protocol/features/monitoring/client-report.ts'
+import {
+  encodeReport,
+  tryDecodeReport,
+} from '../../../protocol/features/monitoring/client-report.ts'
 import { evaluateGoals, thresholdAlerts } from '../../../protocol/features/monitoring/goals.ts'
 import { estimateDiameter, linkMetrics } from '../../../protocol/features/monitoring/links.ts'
 import { addRoundTrip } from '../../../protocol/features/monitoring/metrics.ts'

@@ -2,7 +2,11 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { computeHealth, type Evidence, evaluateHealth } from '../../../protocol/features/monitoring/health.ts'
+import {
+  computeHealth,
+  type Evidence,
+  evaluateHealth,
+} from '../../../protocol/features/monitoring/health.ts'
 import { addRoundTrip, readPercentile } from '../../../protocol/features/monitoring/metrics.ts'
 import { summaryOf } from './summaries.ts'
 

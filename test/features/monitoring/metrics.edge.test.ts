@@ -2,11 +2,11 @@
 
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { MetricsService } from '../../../durable-objects/features/monitoring/metrics-service.ts'
-import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { askShard } from '../../dht/edge/shard-objects.edge.ts'
 import { keyOf, peerOf, valueRecord } from '../../dht/records/sample-records.ts'
 import { allows, put } from '../../mail/edge/http.edge.ts'
 import { contactPut, newOwner } from '../../mail/support/participants.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'

@@ -7,11 +7,11 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import { roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { startRowMeter } from '../../support/edge/row-meter.ts'
 import { createJoinFrame, newPeer, RoomSocket } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 import {
   asAdmin,
   EVERY_MS,

@@ -4,7 +4,10 @@ import { env } from 'cloudflare:workers'
 import type { MetricsService } from '../../../durable-objects/features/monitoring/metrics-service.ts'
 import { serviceClient, serviceObjectName } from '../../../protocol/core/edge/service-object.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
-import { type ClientReport, encodeReport } from '../../../protocol/features/monitoring/client-report.ts'
+import {
+  type ClientReport,
+  encodeReport,
+} from '../../../protocol/features/monitoring/client-report.ts'
 import { linkMetrics } from '../../../protocol/features/monitoring/links.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchEdge } from '../../support/edge/request.ts'

@@ -2,7 +2,11 @@
 
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import type { Path, RegionName, ReportedRoom } from '../../../protocol/features/monitoring/room-detail.ts'
+import type {
+  Path,
+  RegionName,
+  ReportedRoom,
+} from '../../../protocol/features/monitoring/room-detail.ts'
 
 /**
  * Returns the id of a peer. Ids are evenly spread, as hashes are, and depend only on the number.

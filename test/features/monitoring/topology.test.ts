@@ -3,7 +3,11 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { buildTopology, findPeer, TOPOLOGY_LINKS_MAX } from '../../../protocol/features/monitoring/topology.ts'
+import {
+  buildTopology,
+  findPeer,
+  TOPOLOGY_LINKS_MAX,
+} from '../../../protocol/features/monitoring/topology.ts'
 import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
 
 const id = (number: number) => peerIdText(idOf(number))

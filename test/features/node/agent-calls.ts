@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type DataChannel, PeerConnection } from 'node-datachannel'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { findPeers, nodeStatus } from '../../../client/node.ts'
-import { installClock, jump } from '../../support/time/jumping-clock.ts'
 import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { installClock, jump } from '../../support/time/jumping-clock.ts'
 
 const CHUNK = new Uint8Array(65_536)
 

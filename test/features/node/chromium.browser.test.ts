@@ -2,11 +2,11 @@
 
 import { createHash, randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { PageClient } from '../../support/pages/page-client.ts'
 import { pageScript } from '../../support/pages/page-script.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode, transportsOf } from './peers.ts'
 
 let browser: TestBrowser

@@ -1,7 +1,11 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { parseAbilities, parseAddress, parseTcpDescription } from '../../../protocol/features/node/addresses.ts'
+import {
+  parseAbilities,
+  parseAddress,
+  parseTcpDescription,
+} from '../../../protocol/features/node/addresses.ts'
 import { FrameReader } from '../../../protocol/features/node/frames.ts'
 import { NAT_PMP, PCP } from '../../../protocol/features/node/port-mapping.ts'
 import { chunksOf, type Decoders, ofText, unlessEmpty } from '../../support/decoder.ts'

@@ -11,18 +11,23 @@ import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../../client/core/internals.ts'
 import { requireDht } from '../../../client/dht/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
+import { contractSource } from '../../../client/experimental/peer/index.ts'
 import { FrameSocket } from '../../../client/features/node/frame-socket.ts'
 import { GroupKey } from '../../../client/features/node/group-key.ts'
 import { Introductions } from '../../../client/features/node/introductions.ts'
 import { Mdns } from '../../../client/features/node/mdns.ts'
-import { contractSource } from '../../../client/experimental/peer/index.ts'
 import { dhtSource } from '../../../client/features/node/sources.ts'
-import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../../client/node.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
+import {
+  type FindPeersOptions,
+  findPeers,
+  nodeStatus,
+  type PeerFinder,
+} from '../../../client/node.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SOURCE_PERIOD_MS } from '../../../protocol/features/node/limits.ts'
-import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'
 
 interface Member {

@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/node-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('a persistent identity has the same id in the same directory, and a different id in another directory', async () => {
   const edge = await LocalEdge.start()

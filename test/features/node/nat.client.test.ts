@@ -8,9 +8,9 @@ import { observeNat } from '../../../client/core/webrtc/node-stun.ts'
 import { interfaceHosts } from '../../../client/features/node/local-addresses.ts'
 import { RtcConnection } from '../../../client/features/node/rtc-connection.ts'
 import { nodeStatus } from '../../../client/node.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/node-client.ts'
 import { type Mapping, StunServer } from '../../support/network/stun-server.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode } from './peers.ts'
 
 const at = (port: number): Mapping => ({ address: '198.51.100.1', port })

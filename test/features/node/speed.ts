@@ -2,10 +2,10 @@
 // plain node-datachannel as the baseline. The receiver measures the time.
 
 import type { Page } from 'playwright-core'
+import type { NodeOptions } from '../../support/clients/node-client.ts'
+import type { LongRun } from '../../support/long-run.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import type { LongRun } from '../../support/long-run.ts'
-import type { NodeOptions } from '../../support/clients/node-client.ts'
 import { type Agent, startAgent } from './agent.ts'
 
 const RATIO_MIN = 0.8

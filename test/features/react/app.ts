@@ -13,8 +13,8 @@ import {
   useState,
 } from 'react'
 import { createRoot, hydrateRoot, type Root } from 'react-dom/client'
-import { hostMap } from '../../../client/features/documents/index.ts'
 import { useGame } from '../../../client/experimental/react-hooks/index.ts'
+import { hostMap } from '../../../client/features/documents/index.ts'
 import {
   useChannel,
   useContent,

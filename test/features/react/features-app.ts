@@ -4,9 +4,13 @@
 import { createElement as h, type ReactNode, StrictMode, Suspense, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import type { Attachment } from '../../../client/attachments.ts'
+import {
+  useAgreement,
+  useConversation,
+  useMailHistory,
+} from '../../../client/experimental/react-hooks/index.ts'
 import { type Handle, identities } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail/index.ts'
-import { useAgreement, useConversation, useMailHistory } from '../../../client/experimental/react-hooks/index.ts'
 import * as hooks from '../../../client/react.ts'
 
 export const root = createRoot(document.body)

@@ -12,13 +12,13 @@ import { listDevices, removeDevice } from '../../../client/features/users/api.ts
 import { bundleClient } from '../../../scripts/client-bundle.ts'
 import { featureOf } from '../../../scripts/layout.ts'
 import { repositoryPath } from '../../../scripts/paths.ts'
-import { Browser } from '../server/logins/login-app.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { reactPageScript } from '../../support/pages/page-script.ts'
 import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { newUser, openUser, secretOf } from '../../support/clients/users.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { reactPageScript } from '../../support/pages/page-script.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { Browser } from '../server/logins/login-app.ts'
 
 const returnTo = (page: Page) => page.evaluate("dispatchEvent(new Event('focus'))")
 

@@ -2,9 +2,9 @@
 // compiles this file, and nothing runs it.
 
 import { expectTypeOf } from 'vitest'
-import type { Waypost } from '../../../client/index.ts'
 import { openMailHistory } from '../../../client/experimental/mail-history/index.ts'
 import { useConversation, useMailHistory } from '../../../client/experimental/react-hooks/index.ts'
+import type { Waypost } from '../../../client/index.ts'
 
 type Note = { text: string; sentAt: Date }
 type RawNote = { text?: string; sentAt: string }

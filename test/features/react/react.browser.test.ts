@@ -3,11 +3,11 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../../client/features/documents/index.ts'
-import { TestBrowser } from '../../support/pages/browser.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
 import { reactPageScript } from '../../support/pages/page-script.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import type { PageOptions } from './app.ts'
 
 declare global {

@@ -1,8 +1,8 @@
 // The list behind `useTransfers`.
 
 import { expect, it, vi } from 'vitest'
-import type { Contact, IncomingFile } from '../../../client/index.ts'
 import { type FileTransfer, TransferList } from '../../../client/features/react/use-transfers.ts'
+import type { Contact, IncomingFile } from '../../../client/index.ts'
 
 it('keeps a new offer of a file when the row that it has replaced is removed', () => {
   let rows: FileTransfer[] = []

@@ -4,8 +4,6 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
-import { PrekeyPublisher } from '../../../client/mail/keys/prekeys.ts'
 import {
   type Backend,
   createBackend,
@@ -14,11 +12,13 @@ import {
   SERVER_USER_ID,
 } from '../../../client/features/server/index.ts'
 import { findUser, listDevices, verifyUser } from '../../../client/features/users/api.ts'
-import { ADMIN_TOKEN, runCli } from '../../support/servers/cli.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
+import { PrekeyPublisher } from '../../../client/mail/keys/prekeys.ts'
 import { codeOf, newRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../../support/clients/users.ts'
+import { ADMIN_TOKEN, runCli } from '../../support/servers/cli.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { Browser } from './logins/login-app.ts'
 
 const vars = { ...CLOSED, ADMIN_TOKEN, IDENTITY_SECRET }

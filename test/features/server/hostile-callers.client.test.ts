@@ -5,9 +5,9 @@ import type { TestEdge } from '../../../cli/test-edge.ts'
 import { createBackend, createIdentitySecret } from '../../../client/features/server/index.ts'
 import { encodeResult } from '../../../protocol/features/server/jobs.ts'
 import { codeOf } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { newUser } from '../../support/clients/users.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { Browser, SECRETS } from './logins/login-app.ts'
 
 let edge: TestEdge

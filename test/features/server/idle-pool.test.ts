@@ -3,7 +3,11 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { IdlePool } from '../../../client/features/server/member/idle-pool.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { NO_MAIL, scheduleAfterClosing, scheduleWhileOpen } from '../../../protocol/features/server/schedule.ts'
+import {
+  NO_MAIL,
+  scheduleAfterClosing,
+  scheduleWhileOpen,
+} from '../../../protocol/features/server/schedule.ts'
 
 beforeEach(() => {
   vi.useFakeTimers()

@@ -1,7 +1,11 @@
 // Tests which failures of a job the backend reports as its caller's mistake.
 
 import { expect, it } from 'vitest'
-import { type JobContext, sendToRoom, sendToUser } from '../../../client/features/server/member/jobs.ts'
+import {
+  type JobContext,
+  sendToRoom,
+  sendToUser,
+} from '../../../client/features/server/member/jobs.ts'
 import { decodeJobResult, encodeFailure } from '../../../protocol/features/server/jobs.ts'
 
 const bug = new TypeError('Cannot read properties of undefined')

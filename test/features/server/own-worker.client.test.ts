@@ -6,8 +6,8 @@ import type { TestEdge } from '../../../cli/test-edge.ts'
 import { type ReadyWaypost, SERVER_USER_ID } from '../../../client/index.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { newUser, openUser } from '../../support/clients/users.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 let edge: TestEdge
 

@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { hostMap } from '../../../client/features/documents/index.ts'
-import type { RoomHost } from '../../../client/index.ts'
 import { readHostMap } from '../../../client/features/server/index.ts'
+import type { RoomHost } from '../../../client/index.ts'
 
 it('lists the values that hosts have set, without those that they have deleted', () => {
   const doc = new Y.Doc()

@@ -6,9 +6,9 @@ import { attachments } from '../../../client/attachments.ts'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { type Access, createBackend, createToken } from '../../../client/features/server/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { newUser } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const photo = new Blob(['a photo'])
 

@@ -8,7 +8,10 @@ import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../../protocol/features/documents/entry.ts'
 import type { RoomKeyName } from '../../../protocol/features/documents/room-key.ts'
-import { UNDELAYED_ROTATIONS_MAX, UNPAID_ROTATIONS_MAX } from '../../../protocol/features/server/key-holders.ts'
+import {
+  UNDELAYED_ROTATIONS_MAX,
+  UNPAID_ROTATIONS_MAX,
+} from '../../../protocol/features/server/key-holders.ts'
 
 const PAYER = 7
 

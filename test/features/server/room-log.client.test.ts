@@ -11,17 +11,21 @@ import { getOpenDocuments } from '../../../client/features/documents/open-docume
 import { replayIntoDoc } from '../../../client/features/documents/yjs.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
 import { IdlePool } from '../../../client/features/server/member/idle-pool.ts'
-import { editDocument, type JobContext, readDocument } from '../../../client/features/server/member/jobs.ts'
+import {
+  editDocument,
+  type JobContext,
+  readDocument,
+} from '../../../client/features/server/member/jobs.ts'
 import { groupSeed, RoomLog } from '../../../client/features/server/member/room-log.ts'
 import type { BackendSession } from '../../../client/features/server/member/session.ts'
 import { Transport } from '../../../client/features/server/transport.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { memberKeys } from '../../../protocol/features/documents/crypto/member-keys.ts'
-import { harmfulUpdate } from '../documents/hostile-updates.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { harmfulUpdate } from '../documents/hostile-updates.ts'
 
 let edge: LocalEdge
 

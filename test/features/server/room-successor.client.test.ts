@@ -3,10 +3,10 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
-import { body, shows } from '../documents/helpers.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { body, shows } from '../documents/helpers.ts'
 
 let edge: LocalEdge
 

@@ -10,11 +10,15 @@ import {
   openPrivateDocument,
   type SharedDocument,
 } from '../../../client/features/documents/index.ts'
-import { type Backend, createBackend, type DocumentChange } from '../../../client/features/server/index.ts'
+import {
+  type Backend,
+  createBackend,
+  type DocumentChange,
+} from '../../../client/features/server/index.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
-import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../support/clients/users.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let backend: Backend

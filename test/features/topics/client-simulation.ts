@@ -2,8 +2,8 @@
 // and publish while faults are injected. Each subscriber must receive every message exactly once,
 // or be told that it may have missed some.
 
-import type { ReadyWaypost } from '../../../client/index.ts'
 import type { openTopic, Topic } from '../../../client/features/topics/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { type Call, type Client, DEFAULT_TIMEOUT_MS, NEVER } from '../../sim/clients/application.ts'
 import type { Unmet } from '../../sim/clients/contract.ts'
 import type { Faults } from '../../sim/clients/faults.ts'

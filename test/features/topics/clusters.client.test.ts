@@ -2,11 +2,11 @@
 // through a real edge.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { configure } from '../../../client/features/connections/index.ts'
 import type { FeatureStatus } from '../../../client/core/base/status-report.ts'
+import { configure } from '../../../client/features/connections/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/node-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('five subscribers agree on one cluster and its two hubs', {
   timeout: 180_000,

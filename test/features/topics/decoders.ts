@@ -3,7 +3,11 @@
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import { decodeFrames } from '../../../protocol/features/topics/frames.ts'
-import { PERMIT, parseCertificate, parseMessage } from '../../../protocol/features/topics/message.ts'
+import {
+  PERMIT,
+  parseCertificate,
+  parseMessage,
+} from '../../../protocol/features/topics/message.ts'
 import type { Decoders } from '../../support/decoder.ts'
 
 export const decoders: Decoders = {

@@ -129,7 +129,9 @@ export const runs: LongRuns = {
   'few-hostile': attacked(110, 1 / 11),
   'most-hostile': attacked(220, 10 / 11),
   clusters: { size: 4, run: compareClusters },
-  nats: { run: async (...all) => (await import('./browser/behind-nats.ts')).behindNats.run(...all) },
+  nats: {
+    run: async (...all) => (await import('./browser/behind-nats.ts')).behindNats.run(...all),
+  },
   speed: aMinute(true),
   'speed-tree': aMinute(false),
 }

@@ -9,15 +9,15 @@ import { type Access, createToken } from '../../../client/features/server/index.
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { Neighbours } from '../../../client/features/topics/neighbours.ts'
 import { RelaySocket } from '../../../client/features/topics/relay-socket.ts'
-import { encodeFrame, tryDecodeFrame } from '../../../protocol/features/connections/frames.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { encodeFrame, tryDecodeFrame } from '../../../protocol/features/connections/frames.ts'
 import { GROUP_BYTES, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -7,13 +7,13 @@ import { createToken } from '../../../client/create-token.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { decodeFrames } from '../../../protocol/features/topics/frames.ts'
 import { directoryShard } from '../../../protocol/features/users/shards.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
-import { createJoinFrame, newPeer, upgrade } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/clients/passes.ts'
 import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
+import { createJoinFrame, newPeer, upgrade } from '../../support/edge/socket.ts'
 
 /** Opens a socket. Returns a live record of the kinds of its frames, and of why it was closed. */
 async function subscribe(peer: Uint8Array, token: string) {

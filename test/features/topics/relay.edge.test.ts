@@ -9,13 +9,17 @@ import { nativeSignatures } from '../../../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { relayObjectName } from '../../../protocol/features/topics/address.ts'
 import { TopicSignatures } from '../../../protocol/features/topics/crypto/signatures.ts'
-import { decodeFrames, encodeFrames, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
+import {
+  decodeFrames,
+  encodeFrames,
+  type TopicFrame,
+} from '../../../protocol/features/topics/frames.ts'
 import { CERTIFICATE_LIFETIME_MS } from '../../../protocol/features/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../../../protocol/features/topics/message.ts'
 import { HIBERNATED_LOG_BYTES_MAX } from '../../../protocol/features/topics/relay/replay-log.ts'
+import { createSubprotocols, hash } from '../../support/clients/passes.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame, newPeer } from '../../support/edge/socket.ts'
-import { createSubprotocols, hash } from '../../support/clients/passes.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }

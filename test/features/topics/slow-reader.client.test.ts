@@ -5,8 +5,8 @@ import { once } from 'node:events'
 import { get } from 'node:http'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { subscribe } from './subscribers.ts'
 
 let edge: LocalEdge

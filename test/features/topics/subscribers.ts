@@ -1,7 +1,11 @@
 // Subscribers that run in the test process, each with a record of what it received.
 
 import { expect, vi } from 'vitest'
-import { openTopic, type TopicMessageInfo, type TopicOptions } from '../../../client/features/topics/index.ts'
+import {
+  openTopic,
+  type TopicMessageInfo,
+  type TopicOptions,
+} from '../../../client/features/topics/index.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import type { NodeOptions } from '../../support/clients/relay-client.ts'
 

@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { TopicCodec } from '../../../client/features/topics/codec.ts'
 import { newRoom } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { subscribe } from './subscribers.ts'
 
 let edge: LocalEdge

@@ -5,21 +5,27 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { getFeatureHost } from '../../../client/core/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import { type Access, createBackend, createToken } from '../../../client/features/server/index.ts'
 import { runReplacement } from '../../../client/features/users/api.ts'
 import { getUsers, requestDirectory } from '../../../client/features/users/index.ts'
 import { Users } from '../../../client/features/users/users.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { findUser, listDevices, removeDevice, verifyUser } from '../../../client/users.ts'
 import { deviceHeaders } from '../../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
-import { closeCodeOf, newUser, openUser, secretOf, withOutage } from '../../support/clients/users.ts'
+import {
+  closeCodeOf,
+  newUser,
+  openUser,
+  secretOf,
+  withOutage,
+} from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import { findUser } from '../../../client/features/users/api.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { closeCodeOf, deviceDirectory, newUser } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('enrols in the background, and closes a conflicting device, if an `authorize` hook knows the user without a token', async () => {
   const hooked = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts' })

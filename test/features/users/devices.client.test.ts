@@ -2,21 +2,21 @@
 // its key and its token.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type { ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { createToken } from '../../../client/features/server/index.ts'
 import { listDevices, removeDevice } from '../../../client/features/users/api.ts'
 import { getUsers } from '../../../client/features/users/index.ts'
+import type { ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { DEVICE_KEY_HEADER } from '../../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { passFor } from '../../support/clients/passes.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { deviceDirectory, newUser, openUser, withOutage } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

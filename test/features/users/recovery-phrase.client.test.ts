@@ -1,7 +1,10 @@
 // Tests that recovery phrases are random, stay valid, and catch typos.
 
 import { expect, it } from 'vitest'
-import { createRecoveryPhrase, recoveryPhraseSecret } from '../../../client/features/users/recovery-phrase.ts'
+import {
+  createRecoveryPhrase,
+  recoveryPhraseSecret,
+} from '../../../client/features/users/recovery-phrase.ts'
 
 const phrase = createRecoveryPhrase()
 const words = phrase.split(' ')

@@ -3,22 +3,22 @@
 
 import { cpSync, rmSync } from 'node:fs'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import type { ReadyWaypost } from '../../../client/index.ts'
-import { MailState } from '../../../client/mail/keys/state.ts'
-import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { createToken } from '../../../client/features/server/index.ts'
 import { removeDevice } from '../../../client/features/users/api.ts'
 import { getUsers } from '../../../client/features/users/index.ts'
 import { Users } from '../../../client/features/users/users.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
+import { MailState } from '../../../client/mail/keys/state.ts'
+import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { DEVICE_KEY_HEADER } from '../../../protocol/core/access/device-key.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { passFor } from '../../support/clients/passes.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, newUser, openUser } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

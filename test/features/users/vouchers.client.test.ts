@@ -3,8 +3,8 @@
 
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { getFeatureHost } from '../../../client/core/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../../client/features/users/api.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
 import {
   CHALLENGE_TRIES_MAX,
@@ -12,10 +12,10 @@ import {
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { waitOutMidnight } from '../../support/time/midnight.ts'
 import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, newUser, openUser } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
 
 const VOUCHING = {
   FREE_PASSES_PER_HOUR: 0,

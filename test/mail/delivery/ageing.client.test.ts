@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { HEAD_BYTES, readHead } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { deviceDirectory } from '../../support/clients/users.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
 
 let edge: Awaited<ReturnType<typeof startCloudEdge>>

@@ -4,9 +4,9 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { Channel, ReadyWaypost, Receipt, Via } from '../../../client/index.ts'
+import type { Report } from '../../support/clients/report.ts'
 import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import type { Report } from '../../support/clients/report.ts'
 
 declare global {
   /** The state of a page between steps. */

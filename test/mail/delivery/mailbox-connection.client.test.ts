@@ -13,8 +13,8 @@ import { mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
 import { MailboxClient } from '../../../protocol/mail/mailbox-client.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
-import { deviceClock } from '../../support/time/device-clock.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { deviceClock } from '../../support/time/device-clock.ts'
 import { contactPut, type MailOwner, newEnvelope, newOwner } from '../support/participants.ts'
 
 const suite = await openSuite()

@@ -13,11 +13,11 @@ import type {
 import { openWithSealingKey } from '../../../client/mail/keys/next-login.ts'
 import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { CLOSED, TokenEndpoint, withAccess } from '../../support/clients/tokens.ts'
 import { newUser, openUser, withOutage } from '../../support/clients/users.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

@@ -4,13 +4,13 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { TOKENS_BURST } from '../../../protocol/rooms/server/limits.ts'
 import { HEAD_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   MAILBOX_DRAWS_PER_ADDRESS_MAX,
   MAILBOX_FREE_DRAWS,
 } from '../../../protocol/mail/mailbox/limits.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
+import { TOKENS_BURST } from '../../../protocol/rooms/server/limits.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'

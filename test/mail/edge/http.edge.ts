@@ -2,8 +2,8 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
-import { type Answered, fetchEdge } from '../../support/edge/request.ts'
 import { passFor, type TestPass } from '../../support/clients/passes.ts'
+import { type Answered, fetchEdge } from '../../support/edge/request.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { pathOf } from './socket.edge.ts'
 

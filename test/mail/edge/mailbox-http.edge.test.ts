@@ -8,9 +8,9 @@ import { HEAD_BYTES, ONE_TIME_BYTES } from '../../../protocol/mail/crypto/prekey
 import { MAILBOX_FREE_DRAWS } from '../../../protocol/mail/mailbox/limits.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { passFor } from '../../support/clients/passes.ts'
 import {
   accessProof,
   contactPut,

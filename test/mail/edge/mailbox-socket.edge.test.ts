@@ -8,8 +8,8 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../../protocol/mail/mailbox/limits.ts'
-import { fetchEdge } from '../../support/edge/request.ts'
 import { passFor, readPass } from '../../support/clients/passes.ts'
+import { fetchEdge } from '../../support/edge/request.ts'
 import {
   contactPut,
   idOf,

@@ -10,8 +10,8 @@ import {
   type MailFrame,
   mailSubprotocols,
 } from '../../../protocol/mail/frames.ts'
-import { type CloseSeen, upgrade } from '../../support/edge/socket.ts'
 import { passFor, type TestPass } from '../../support/clients/passes.ts'
+import { type CloseSeen, upgrade } from '../../support/edge/socket.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { decodeMail } from '../wire/decode.ts'
 

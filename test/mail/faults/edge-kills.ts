@@ -8,9 +8,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/relay-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { CROWDED, sleep } from '../traffic/transport.ts'
 
 export interface EdgeKillOptions {

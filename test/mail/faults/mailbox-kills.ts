@@ -3,8 +3,8 @@
 // (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200` performs the given number.
 
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { seeded } from '../../support/seeded-random.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import type { Ledger } from '../traffic/ledger.ts'
 import { Traffic } from '../traffic/traffic.ts'
 import { CROWDED, overNetwork, sleep } from '../traffic/transport.ts'

@@ -10,7 +10,6 @@ import {
   JOIN_TIMEOUT_MS,
   PONG_SHORT_TIMEOUT_MS,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/rooms/server/limits.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,
@@ -19,6 +18,7 @@ import {
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 import { DEFAULT_WINDOW, MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/rooms/server/limits.ts'
 import { envelopeFrame, MailboxScenario, READY } from './fake-mailbox.ts'
 
 const ownerSocket = () => new MailboxScenario().starts().isReady()

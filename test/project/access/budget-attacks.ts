@@ -8,10 +8,10 @@ import { expect } from 'vitest'
 import { Doc, encodeStateAsUpdate } from 'yjs'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import { parseYjsFrame, syncFrame } from '../../../protocol/features/compat/y-websocket/frames.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
+import { parseYjsFrame, syncFrame } from '../../../protocol/features/compat/y-websocket/frames.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import {
   contactPut,

@@ -16,9 +16,9 @@ import { body, saved, shows, text } from '../../features/documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { newOwner } from '../../mail/support/participants.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients/clients.ts'
+import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { waitOutMidnight } from '../../support/time/midnight.ts'
-import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import {
   ATTACKS,
   type Attack,

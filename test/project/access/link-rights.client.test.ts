@@ -6,11 +6,11 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const RIGHT_OF_FEATURE = {
   dht: 'dht',

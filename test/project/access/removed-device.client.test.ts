@@ -4,17 +4,17 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import { createToken } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { getUsers } from '../../../client/features/users/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { removeDevice, replaceIdentity } from '../../../client/users.ts'
 import { body, saved, shows } from '../../features/documents/helpers.ts'
 import { codeOf, newRoom } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
-import { waitOutMidnight } from '../../support/time/midnight.ts'
 import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { newUser, openUser, secretOf } from '../../support/clients/users.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
 
 let edge: TestEdge
 beforeAll(async () => {

@@ -2,11 +2,11 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { blacklistClient } from '../../../protocol/features/admin/blacklist/blacklist-cache.ts'
-import { SHORT_COPY_AGE_MS } from '../../../protocol/features/admin/blacklist/limits.ts'
 import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { blacklistClient } from '../../../protocol/features/admin/blacklist/blacklist-cache.ts'
+import { SHORT_COPY_AGE_MS } from '../../../protocol/features/admin/blacklist/limits.ts'
 import { encodeLogEntry, type LogEntry } from '../../../protocol/features/documents/entry.ts'
 import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
 import { directoryShard } from '../../../protocol/features/users/shards.ts'

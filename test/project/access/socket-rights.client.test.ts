@@ -6,14 +6,14 @@
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
 import type { Access } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { Roster } from '../../../protocol/rooms/client/roster.ts'
 import { body, saved, shows } from '../../features/documents/helpers.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 /**
  * Performs an action as `user`, and resolves to true if it had an effect. `other` is a second user
@@ -73,7 +73,8 @@ const ACTIONS = {
       return theirs.peers[0]?.presence.name === 'Eve'
     },
   },
-  // Voting needs four members, so it is tested in test/experimental/agreement/closed-edge.client.test.ts.
+  // Voting needs four members, so it is tested in
+  // test/experimental/agreement/closed-edge.client.test.ts.
   '/v1/agreements/{room}': {
     found: async (user, _, name) => isAccepted(openAgreement(await user.room(name).ready)),
   },

@@ -1,9 +1,9 @@
 // Tests that `waypost doctor` and `waypost peer` name the real cause of a failure.
 
 import { expect, it } from 'vitest'
-import { CommandError } from '../../../cli/terminal.ts'
-import { explainFailure } from '../../../cli/features/doctor/journey.ts'
 import { explainStartError } from '../../../cli/experimental/peer/index.ts'
+import { explainFailure } from '../../../cli/features/doctor/journey.ts'
+import { CommandError } from '../../../cli/terminal.ts'
 import { testTurn } from '../../../cli/turn.ts'
 import type { Examination, UdpProbes } from '../../../client/core/doctor/examination.ts'
 import { checkUdpAndNat, turnFinding } from '../../../client/core/doctor/udp-checks.ts'

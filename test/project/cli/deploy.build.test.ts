@@ -9,8 +9,8 @@ import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { deployedWorker } from '../../../bench/deployed-edge.ts'
 import { root } from '../../../scripts/paths.ts'
-import { ExampleApp } from '../../examples/example-app.ts'
 import { readJson } from '../../../scripts/repository/repository-files.ts'
+import { ExampleApp } from '../../examples/example-app.ts'
 import { CloudflareApi, TEMPORARY_ACCOUNT, TURN_KEY, type Upload } from './cloudflare-api.ts'
 
 /** For each optional feature, a string from its code that survives minification. */

@@ -13,13 +13,13 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { CommandError } from '../../../cli/terminal.ts'
 import { DEV_VARS, ensureDevVars } from '../../../cli/dev-vars.ts'
 import { refuseIfAuthIsOnlyLocal } from '../../../cli/open-edge.ts'
+import { CommandError } from '../../../cli/terminal.ts'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { findSettingProblems } from '../../../protocol/core/edge/settings/setting-types.ts'
-import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
 import { read } from '../../../scripts/repository/repository-files.ts'
+import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
 
 let folder = ''
 const path = () => join(folder, DEV_VARS)

@@ -5,10 +5,10 @@ import { createServer } from 'node:http'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type DoctorOptions, doctor } from '../../../cli/features/doctor/index.ts'
 import { createToken } from '../../../client/features/server/index.ts'
-import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
-import { needs } from '../../support/requirements.ts'
 import { type Mapping, StunServer } from '../../support/network/stun-server.ts'
 import { TURN_SECRET, TurnServer } from '../../support/network/turn-server.ts'
+import { needs } from '../../support/requirements.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
 
 const BEHIND_NAT: Mapping = { address: '198.51.100.1', port: 4000 }
 

@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { startEdge } from '../../../cli/test-edge.ts'
 import { buildEdge } from '../../../scripts/build-edge.ts'
-import { CLI } from '../../support/servers/cli.ts'
-import { freePort } from '../../support/servers/local-edge.ts'
 import { connect } from '../../support/clients/relay-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
+import { CLI } from '../../support/servers/cli.ts'
+import { freePort } from '../../support/servers/local-edge.ts'
 
 const DAY_MS = 86_400_000
 

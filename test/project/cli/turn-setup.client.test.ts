@@ -3,8 +3,8 @@
 import { createHmac } from 'node:crypto'
 import { expect, it, onTestFinished } from 'vitest'
 import { setUpTurn, type TurnSetup } from '../../../cli/deploy/turn-setup.ts'
-import { needs } from '../../support/requirements.ts'
 import { TURN_SECRET, TurnServer } from '../../support/network/turn-server.ts'
+import { needs } from '../../support/requirements.ts'
 import { CloudflareApi, TURN_KEY } from './cloudflare-api.ts'
 
 const KEY_SECRETS = { TURN_KEY_ID: TURN_KEY.uid, TURN_KEY_API_TOKEN: TURN_KEY.key }

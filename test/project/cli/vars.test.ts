@@ -7,12 +7,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
+import { read } from '../../../scripts/repository/repository-files.ts'
 import {
   invalidSettings,
   problemsInVars,
   selfHostingProblems,
 } from '../../../scripts/wrangler-vars.ts'
-import { read } from '../../../scripts/repository/repository-files.ts'
 
 describe('the vars of a configuration file', () => {
   it('accepts valid settings', () => {

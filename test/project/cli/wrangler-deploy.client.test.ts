@@ -14,11 +14,11 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { createBackend } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { root } from '../../../scripts/paths.ts'
+import { trackedFiles } from '../../../scripts/repository/repository-files.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { freePort } from '../../support/servers/local-edge.ts'
 import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/clients/tokens.ts'
-import { trackedFiles } from '../../../scripts/repository/repository-files.ts'
+import { freePort } from '../../support/servers/local-edge.ts'
 import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
 
 /** Every new isolate parses and runs the main script. This is 3% above its measured size. */

@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
+import { trackedFiles } from '../../../scripts/repository/repository-files.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { freePort } from '../../support/servers/local-edge.ts'
-import { trackedFiles } from '../../../scripts/repository/repository-files.ts'
 
 /** wrangler first builds the edge. */
 const START_TIMEOUT_MS = 90_000

@@ -11,9 +11,9 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { root } from '../../../scripts/paths.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { closeErrorOf, deviceDirectory, IDENTITY_SECRET } from '../../support/clients/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const ORIGIN = 'https://team.example'
 const TEAM = JSON.stringify({ ada: 'ada-password', bob: 'bob-password' })

@@ -9,7 +9,11 @@ const read = (path: string) => readFileSync(join(root, path), 'utf8')
 const namesIn = (text: string) => new Set(text.match(/waypost_[a-z_]+[a-z]/g) ?? [])
 
 const written = new Set(
-  ['workers/routing/metrics.ts', 'workers/features/attachments/index.ts', 'workers/features/monitoring/gauges.ts']
+  [
+    'workers/routing/metrics.ts',
+    'workers/features/attachments/index.ts',
+    'workers/features/monitoring/gauges.ts',
+  ]
     .flatMap((path) => [...read(path).matchAll(/(waypost_[a-z_]+)[':]/g)])
     .map(([, name]) => name as string),
 )

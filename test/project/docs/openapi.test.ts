@@ -3,9 +3,9 @@
 
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { describe, expect, it } from 'vitest'
+import * as features from '../../../workers/features.ts'
 import { withCore } from '../../../workers/routing/core-feature.ts'
 import { openApiDocument } from '../../../workers/routing/openapi.ts'
-import * as features from '../../../workers/features.ts'
 
 interface Described {
   readonly operationId: string

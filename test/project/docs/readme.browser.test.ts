@@ -6,9 +6,9 @@ import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type * as Api from '../../../client/index.ts'
 import type * as Mail from '../../../client/mail.ts'
 import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
-import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { pageScript } from '../../support/pages/page-script.ts'
 import { expectStatedOutput, SAMPLES } from '../../support/samples.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 declare global {
   var api: typeof Api & typeof Mail

@@ -6,13 +6,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument, openPrivateDocument } from '../../../client/features/documents/index.ts'
+import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
+import { openDocument, openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { connect } from '../../support/clients/relay-client.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 let edge: TestEdge
 beforeAll(async () => {

@@ -10,13 +10,13 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import { WaypostError } from '../../../client/index.ts'
 import { createToken } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import { WaypostError } from '../../../client/index.ts'
 import { openClient } from '../../support/clients/clients.ts'
+import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
 const limit = { timeoutMs: 2_000 }
 

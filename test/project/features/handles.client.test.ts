@@ -3,14 +3,14 @@
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
+import { openDht } from '../../../client/dht/index.ts'
 import { type OpenProposal, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openCompute } from '../../../client/experimental/compute/index.ts'
 import { openDag } from '../../../client/experimental/dag/index.ts'
-import { openDht } from '../../../client/dht/index.ts'
-import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import type { Handle, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
+import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import type { Handle, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 

@@ -5,11 +5,11 @@ import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
+import { subscribe } from '../../features/topics/subscribers.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../support/clients/users.ts'
-import { subscribe } from '../../features/topics/subscribers.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 async function lastRequest(edge: TestEdge, pathEnd: string) {
   const request = (await edge.requests()).findLast(({ path }) => path.endsWith(pathEnd))

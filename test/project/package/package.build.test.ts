@@ -10,10 +10,10 @@ import { afterAll, beforeAll, describe, expect, inject, it, onTestFinished } fro
 import { createTestHarness } from 'wrangler'
 import { DASHBOARD_HEADERS } from '../../../protocol/core/edge/dashboard-assets.ts'
 import { root } from '../../../scripts/paths.ts'
-import { ExampleApp } from '../../examples/example-app.ts'
-import { TEST_SECRET } from '../../support/clients/passes.ts'
 import { readJson } from '../../../scripts/repository/repository-files.ts'
 import { importsOf, parse } from '../../../scripts/repository/source.ts'
+import { ExampleApp } from '../../examples/example-app.ts'
+import { TEST_SECRET } from '../../support/clients/passes.ts'
 
 const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
 const { peerDependencies, optionalDependencies } = readJson('package.json')

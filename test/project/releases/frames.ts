@@ -10,8 +10,8 @@ import {
   parsePage,
   parseRead,
 } from '../../../protocol/features/documents/frames.ts'
-import { encodeMail, tryDecodeMail } from '../../../protocol/mail/frames.ts'
 import { decodeFrames, encodeFrames } from '../../../protocol/features/topics/frames.ts'
+import { encodeMail, tryDecodeMail } from '../../../protocol/mail/frames.ts'
 
 export interface RecordedMessage {
   readonly socket: keyof typeof SOCKETS

@@ -4,16 +4,16 @@
 
 import { join } from 'node:path'
 import { expect, vi } from 'vitest'
-import { openAgreement, verifyDecision } from '../../../client/experimental/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
+import { openAgreement, verifyDecision } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
+import { openTopic } from '../../../client/features/topics/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { identitiesIn } from '../../../client/node.ts'
-import { openTopic } from '../../../client/features/topics/index.ts'
 import { openClient } from '../../support/clients/clients.ts'
-import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { secretOf, withOutage } from '../../support/clients/users.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 /**
  * Stored data expires, and the edge's clock can only move forward. So the scenario takes place on

@@ -4,8 +4,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { read, trackedFiles } from '../../../scripts/repository/repository-files.ts'
-import { RULES, type Violation } from './rules.ts'
 import { parse } from '../../../scripts/repository/source.ts'
+import { RULES, type Violation } from './rules.ts'
 
 type Files = Readonly<Record<string, string>>
 

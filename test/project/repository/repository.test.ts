@@ -5,7 +5,12 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
-import { exists, read, readJson, trackedFiles } from '../../../scripts/repository/repository-files.ts'
+import {
+  exists,
+  read,
+  readJson,
+  trackedFiles,
+} from '../../../scripts/repository/repository-files.ts'
 
 const manifest = readJson('package.json')
 const lock = readJson('package-lock.json')

@@ -5,7 +5,6 @@ import { posix } from 'node:path'
 import { type Node, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
 import { featureOf, LAYERS, locate } from '../../../scripts/layout.ts'
-import { BASES } from './feature-bases.ts'
 import { readJson } from '../../../scripts/repository/repository-files.ts'
 import {
   commentsOf,
@@ -17,6 +16,7 @@ import {
   type Source,
   walk,
 } from '../../../scripts/repository/source.ts'
+import { BASES } from './feature-bases.ts'
 
 /** A broken rule, as `path:line: problem`. */
 export type Violation = string
@@ -67,7 +67,8 @@ const REACH: Readonly<Record<string, Reach>> = {
 // Folders that do cryptography may import noble, for algorithms that platforms lack. They may also
 // await, because cryptography is asynchronous in every runtime. Machines request cryptographic
 // operations through effects.
-const CRYPTO_FOLDER = /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity)|rooms\/delivery)\//
+const CRYPTO_FOLDER =
+  /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity)|rooms\/delivery)\//
 
 // These features run only in Node.
 const NODE_FOLDER = /^client\/(?:features\/node|experimental\/peer)\//
@@ -192,7 +193,8 @@ function featureProblem(path: string, target: string): string | undefined {
 
   // The playground's devices run an application, which imports the package's entry points.
   // In place of Yjs itself, they import what the documents re-export.
-  const isEntry = (to.layer === 'client' && to.rest === PUBLIC_ENTRY) || target === DOCUMENT_INTERNALS
+  const isEntry =
+    (to.layer === 'client' && to.rest === PUBLIC_ENTRY) || target === DOCUMENT_INTERNALS
   if (path.startsWith('dashboard/playground/device/') && isEntry) {
     return undefined
   }
@@ -229,7 +231,10 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  if (path === 'client/document-mover.ts' && target === 'client/features/documents/list/replacement.ts') {
+  if (
+    path === 'client/document-mover.ts' &&
+    target === 'client/features/documents/list/replacement.ts'
+  ) {
     return undefined
   }
 

@@ -1,12 +1,6 @@
 // Simulates a room for one client. The room can send arbitrary frames, and records what is needed
 // to check the machine’s invariants.
 
-import {
-  type RoomClientConfig,
-  type RoomClientEffect,
-  type RoomClientInput,
-  RoomClientMachine,
-} from '../../../protocol/rooms/client/machine.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   decode,
@@ -16,6 +10,12 @@ import {
   type RosterMember,
   type WelcomeFrame,
 } from '../../../protocol/core/wire/frames.ts'
+import {
+  type RoomClientConfig,
+  type RoomClientEffect,
+  type RoomClientInput,
+  RoomClientMachine,
+} from '../../../protocol/rooms/client/machine.ts'
 import { SocketScenario } from '../../core/reconnecting-socket/fake-edge.ts'
 
 export const WELCOME: WelcomeFrame = {

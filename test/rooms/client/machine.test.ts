@@ -11,6 +11,11 @@ import {
   RECONNECT_MAX_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { EdgeClock } from '../../../protocol/rooms/client/edge-clock.ts'
 import { WINDOW_MESSAGES } from '../../../protocol/rooms/client/send-queue.ts'
 import {
@@ -18,11 +23,6 @@ import {
   READ_REPORT_BYTES,
   REFUSAL_RATE,
 } from '../../../protocol/rooms/server/limits.ts'
-import {
-  CLOSE_CODE_BASE,
-  REFUSAL,
-  type RefusalCode,
-} from '../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { becomes, joins, member, Scenario, SELF, WELCOME } from './fake-room.ts'
 

@@ -8,10 +8,10 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
-import { cases } from '../../support/cases.ts'
-import { expectReleased } from '../../support/released.ts'
 import { SEND_QUEUE } from '../../core/resources.ts'
 import { anyFrame, frameLike } from '../../core/wire/arbitrary.ts'
+import { cases } from '../../support/cases.ts'
+import { expectReleased } from '../../support/released.ts'
 import { becomes, joins, member, Scenario, WELCOME } from './fake-room.ts'
 
 type Step = (scenario: Scenario) => void

@@ -5,17 +5,17 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { SendQueue } from '../../../protocol/rooms/client/send-queue.ts'
-import { roomConfig } from '../../../protocol/rooms/server/config.ts'
 import { BATCH_FRAMES_MAX, splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
-import { RoomHost } from '../../sim/room-host.ts'
-import { cases } from '../../support/cases.ts'
-import { lowestCost } from '../../support/time/cpu-time.ts'
-import { expectReleased } from '../../support/released.ts'
+import { SendQueue } from '../../../protocol/rooms/client/send-queue.ts'
+import { roomConfig } from '../../../protocol/rooms/server/config.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { SEND_QUEUE } from '../../core/resources.ts'
+import { RoomHost } from '../../sim/room-host.ts'
+import { cases } from '../../support/cases.ts'
+import { expectReleased } from '../../support/released.ts'
+import { lowestCost } from '../../support/time/cpu-time.ts'
 
 const { tokens, bytes } = roomConfig({})
 

@@ -4,11 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import type { AeadKey } from '../../../protocol/core/crypto/suite.ts'
-import {
-  type Header,
-  ROOM_MESSAGE,
-  sealFrame,
-} from '../../../protocol/rooms/delivery/frames.ts'
+import { type Header, ROOM_MESSAGE, sealFrame } from '../../../protocol/rooms/delivery/frames.ts'
 import { type KeyMessage, RoomKeys } from '../../../protocol/rooms/delivery/keys.ts'
 import { fixedRandom, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { goldenEndpoint } from '../../core/crypto/golden-endpoint.ts'

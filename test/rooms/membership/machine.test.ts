@@ -11,8 +11,8 @@ import {
   PRESENCE_WAIT_MS,
 } from '../../../protocol/rooms/membership/machine.ts'
 import { sharedIntervalMs } from '../../../protocol/rooms/membership/pacing.ts'
-import { expectReleased } from '../../support/released.ts'
 import { MEMBERSHIP } from '../../core/resources.ts'
+import { expectReleased } from '../../support/released.ts'
 
 /** Records each effect as a short sentence. */
 class Scenario {

@@ -8,13 +8,9 @@ import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { RoomConfig } from '../../../protocol/rooms/server/config.ts'
 import type { RoomEffect } from '../../../protocol/rooms/server/host-interface.ts'
 import { REFUSAL_RATE, SAVED_TAIL_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
-import {
-  type Member,
-  packMember,
-  unpackMember,
-} from '../../../protocol/rooms/server/member.ts'
-import { cases } from '../../support/cases.ts'
+import { type Member, packMember, unpackMember } from '../../../protocol/rooms/server/member.ts'
 import { toHex } from '../../core/wire/notation.ts'
+import { cases } from '../../support/cases.ts'
 import { expectAgreement, Person, Room } from './members.ts'
 import { Conversation, type Step, step } from './model.ts'
 

@@ -3,6 +3,9 @@
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
+import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import {
   METADATA_BYTES_MAX,
   REFUSAL_RATE,
@@ -12,9 +15,6 @@ import {
   UNREAD_BYTES_CEILING,
   UNREAD_BYTES_MAX,
 } from '../../../protocol/rooms/server/limits.ts'
-import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
-import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
-import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { expectAgreement, expectClosed, expectReconnecting, Person, Room } from './members.ts'
 
 function two(room = new Room()) {

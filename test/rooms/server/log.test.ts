@@ -4,6 +4,8 @@
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import { CLOSE_REVOKED } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import {
   APPEND_BYTES_MAX,
   AWAITED_MAX,
@@ -16,8 +18,6 @@ import {
   TAIL_BYTES_MAX,
   TIME_LEAD_MAX_MS,
 } from '../../../protocol/rooms/server/limits.ts'
-import { CLOSE_REVOKED } from '../../../protocol/core/wire/frame-registry.ts'
-import { encode } from '../../../protocol/core/wire/frames.ts'
 import { expectAgreement, expectGone, Person, Room } from './members.ts'
 
 const GENEROUS = { tokens: { perSecond: 1e6, burst: 1e6 }, bytes: { perSecond: 1e9, burst: 1e9 } }

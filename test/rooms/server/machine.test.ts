@@ -4,6 +4,13 @@
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import {
+  CLOSE_GOING_AWAY,
+  CLOSE_RECONNECTING,
+  REFUSAL,
+} from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import {
   CONNECTIONS_OF_PEER_MAX,
   CREDENTIALS_BYTES_MAX,
@@ -14,13 +21,6 @@ import {
   PRESENCE_TIMEOUT_MS,
   ROOM_PEERS_MAX,
 } from '../../../protocol/rooms/server/limits.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import {
-  CLOSE_GOING_AWAY,
-  CLOSE_RECONNECTING,
-  REFUSAL,
-} from '../../../protocol/core/wire/frame-registry.ts'
-import { encode } from '../../../protocol/core/wire/frames.ts'
 import { changesIn } from '../../sim/roster-view.ts'
 import {
   expectAgreement,

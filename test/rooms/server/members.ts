@@ -3,10 +3,6 @@
 
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { type RoomConfig, roomConfig } from '../../../protocol/rooms/server/config.ts'
-import type { RoomEffect } from '../../../protocol/rooms/server/host-interface.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/rooms/server/limits.ts'
-import type { Member } from '../../../protocol/rooms/server/member.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   type FrameKind,
@@ -20,6 +16,10 @@ import {
   type JoinFrame,
   type RosterMember,
 } from '../../../protocol/core/wire/frames.ts'
+import { type RoomConfig, roomConfig } from '../../../protocol/rooms/server/config.ts'
+import type { RoomEffect } from '../../../protocol/rooms/server/host-interface.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/rooms/server/limits.ts'
+import type { Member } from '../../../protocol/rooms/server/member.ts'
 import { RoomHost, type RoomSocketPort } from '../../sim/room-host.ts'
 import { changesIn, describeMember, RosterView } from '../../sim/roster-view.ts'
 

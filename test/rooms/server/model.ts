@@ -2,9 +2,9 @@
 // shrink and print. `Conversation` runs them.
 
 import fc from 'fast-check'
-import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { BATCH_FRAMES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
+import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { frameLike } from '../../core/wire/arbitrary.ts'
 import { Person, type Room } from './members.ts'
 

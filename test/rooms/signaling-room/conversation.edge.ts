@@ -1,8 +1,8 @@
 // Describes a conversation as a list of steps, so that tests can replay it in rooms under different
 // conditions and compare the results.
 
-import { memberAddress } from '../../../protocol/rooms/server/member.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
+import { memberAddress } from '../../../protocol/rooms/server/member.ts'
 import { allSettled, RoomSocket } from '../../support/edge/socket.ts'
 
 export type Step =

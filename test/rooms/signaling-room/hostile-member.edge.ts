@@ -1,13 +1,13 @@
 // A hostile room member that sends random and corrupted frames.
 
-import { METADATA_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
+import { METADATA_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import type { Random } from '../../sim/random.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { mutatedFrame } from '../../support/edge/mutated-frame.ts'
 import { upgrade } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 
 const TYPES = Object.values(FRAME)
 const mutated = (random: Random, frame: Uint8Array) => mutatedFrame(random, frame, { types: TYPES })

@@ -4,6 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { addressSlot } from '../../../protocol/rooms/server/member.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import {
   allSettled,
   createJoinFrame,
@@ -12,7 +13,6 @@ import {
   refusedFor,
 } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 import { askWith, deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {

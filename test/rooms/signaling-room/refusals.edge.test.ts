@@ -5,7 +5,6 @@ import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NAME_LENGTH_MAX } from '../../../protocol/core/base/names.ts'
-import { METADATA_BYTES_MAX, REFUSAL_RATE } from '../../../protocol/rooms/server/limits.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import {
   CLOSE_CODE_BASE,
@@ -16,6 +15,8 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
+import { METADATA_BYTES_MAX, REFUSAL_RATE } from '../../../protocol/rooms/server/limits.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import {
   allSettled,
   createJoinFrame,
@@ -25,7 +26,6 @@ import {
   upgrade,
 } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 import { deployedWith } from './rooms.edge.ts'
 
 const hello = await createSubprotocols(createJoinFrame())

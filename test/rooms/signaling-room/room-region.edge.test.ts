@@ -2,9 +2,9 @@
 // location hint that the Worker passes.
 
 import { expect, it } from 'vitest'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 import { askWith, roomObject } from './rooms.edge.ts'
 
 it.each([

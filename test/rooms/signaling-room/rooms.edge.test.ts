@@ -8,6 +8,7 @@ import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { changesIn } from '../../sim/roster-view.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import {
   allSettled,
   createJoinFrame,
@@ -15,7 +16,6 @@ import {
   RoomSocket,
   upgrade,
 } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/clients/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 
 const CROWD = Number((env as unknown as { CROWD: string }).CROWD)

@@ -4,10 +4,7 @@
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import {
-  type RawCoreSettings,
-  settings as readSettings,
-} from '../../../workers/core/settings.ts'
+import { type RawCoreSettings, settings as readSettings } from '../../../workers/core/settings.ts'
 import edge from '../../../workers/index.ts'
 
 interface TestEnv {

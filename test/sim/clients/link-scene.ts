@@ -3,15 +3,15 @@
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'
 import { World } from '../simulator.ts'
-import { compileProduct } from './platform/bundle.ts'
 import { Faults } from './faults.ts'
+import { compileProduct } from './platform/bundle.ts'
 import { Page } from './platform/network.ts'
 import { PLATFORM } from './platform/platform.ts'
 import type { Stage } from './platform/realm.ts'
-import type { Product } from './schedule.ts'
-import { CORE_ENTRIES } from './schedules.ts'
 import { directPathDisturbed, resetPeerConnections } from './platform/webrtc.ts'
 import { Edge } from './platform/workerd.ts'
+import type { Product } from './schedule.ts'
+import { CORE_ENTRIES } from './schedules.ts'
 
 const LATENCY_MS = 10
 

@@ -25,7 +25,11 @@ import { FAULTS, Faults } from './faults.ts'
 import type { FeatureWorkload, SimulatedFeature } from './feature.ts'
 import { Page } from './platform/network.ts'
 import type { Stage } from './platform/realm.ts'
-import { directPathDisturbed, openPeerConnections, resetPeerConnections } from './platform/webrtc.ts'
+import {
+  directPathDisturbed,
+  openPeerConnections,
+  resetPeerConnections,
+} from './platform/webrtc.ts'
 import { Edge, type EdgeCode } from './platform/workerd.ts'
 
 export interface Product extends EdgeCode {

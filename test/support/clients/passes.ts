@@ -17,8 +17,8 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type Hash, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { derivePeerId, peerIdOfPreimage } from '../../../protocol/core/identity/keys.ts'
-import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 
 /** The signing secret for edges in tests and benchmarks. It is never used in a deployment. */
 export const TEST_SECRET = 'a-secret-of-no-deployment-used-in-tests-only'

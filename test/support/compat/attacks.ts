@@ -2,10 +2,10 @@
 
 import { setTimeout } from 'node:timers/promises'
 import { residentKilobytes } from '../../../bench/process-cost.ts'
-import type { LocalEdge } from '../servers/local-edge.ts'
 import type { LongRunResult } from '../long-run.ts'
 import type { RawSocket } from '../network/raw-socket.ts'
 import { seeded } from '../seeded-random.ts'
+import type { LocalEdge } from '../servers/local-edge.ts'
 import { type CompatWire, openClient } from './wire.ts'
 
 const ODD_VALUES = [

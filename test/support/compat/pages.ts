@@ -3,10 +3,10 @@
 
 import { setTimeout } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
-import { TestBrowser } from '../pages/browser.ts'
-import { type EdgeOptions, LocalEdge } from '../servers/local-edge.ts'
 import type { LongRunResult } from '../long-run.ts'
+import { TestBrowser } from '../pages/browser.ts'
 import { pageScript } from '../pages/page-script.ts'
+import { type EdgeOptions, LocalEdge } from '../servers/local-edge.ts'
 
 /** The exports of a library's test application. */
 interface PageApp {

@@ -1,7 +1,7 @@
 // The long-running tests that are shared by all compatibility servers.
 
-import { LocalEdge } from '../servers/local-edge.ts'
 import type { LongRunResult, LongRuns } from '../long-run.ts'
+import { LocalEdge } from '../servers/local-edge.ts'
 import { hostileFrames, slowReaders } from './attacks.ts'
 import { type CompatApp, pagesRun } from './pages.ts'
 import type { CompatWire } from './wire.ts'

@@ -6,9 +6,9 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { root } from '../../../scripts/paths.ts'
+import { RawSocket } from '../network/raw-socket.ts'
 import { logStreams } from '../servers/child-output.ts'
 import { type EdgeOptions, freePort } from '../servers/local-edge.ts'
-import { RawSocket } from '../network/raw-socket.ts'
 
 export interface CompatWire {
   readonly name: string

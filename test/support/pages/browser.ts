@@ -6,9 +6,9 @@ import { type Browser, type BrowserContext, chromium, type Page } from 'playwrig
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { findBrowser } from '../../../scripts/find-browser.mjs'
 import { root } from '../../../scripts/paths.ts'
-import { bundled } from './bundles.ts'
 import { cheapNodeIdsBundled } from '../clients/cheap-node-ids.ts'
 import { findFeatureFiles } from '../feature-files.ts'
+import { bundled } from './bundles.ts'
 import type * as Sdk from './page-sdk.ts'
 
 declare global {

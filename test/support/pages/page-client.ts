@@ -9,11 +9,11 @@ import type {
   SendOptions,
   Via,
 } from '../../../client/index.ts'
-import type { TestBrowser } from './browser.ts'
 import { newRoom } from '../clients/clients.ts'
 import type { ConnectOptions } from '../clients/connect.ts'
-import { comingFrom } from '../servers/local-edge.ts'
 import type { Report } from '../clients/report.ts'
+import { comingFrom } from '../servers/local-edge.ts'
+import type { TestBrowser } from './browser.ts'
 
 export interface Received {
   readonly from: string

@@ -2,9 +2,9 @@
 // dist/edge.
 
 import { type EdgeOptions, startEdge, type TestEdge } from '../../../cli/test-edge.ts'
-import { buildFromSource } from './local-edge.ts'
 import { TEST_SECRET } from '../clients/passes.ts'
 import { BACKEND_SECRET } from '../clients/tokens.ts'
+import { buildFromSource } from './local-edge.ts'
 
 export const ADMIN_TOKEN = 'b-secret-of-no-deployment-used-in-tests-only'
 

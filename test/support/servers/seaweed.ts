@@ -8,8 +8,8 @@ import { mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { freePort } from './local-edge.ts'
 import { findProgram } from '../platforms/programs.ts'
+import { freePort } from './local-edge.ts'
 
 export interface Bucket {
   readonly url: string

@@ -15,15 +15,15 @@ import {
 } from '../../../protocol/core/edge/audit.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
-import { BEARER, readBearer } from './credentials.ts'
+import { getAddressOrPrefix } from '../client-address.ts'
 import { hashText } from '../edge-keys.ts'
+import { findUnlistedNetwork } from '../enabled.ts'
 import type { EdgeContext, Route } from '../feature.ts'
 import { logFailure } from '../metrics/log.ts'
-import { getAddressOrPrefix } from '../client-address.ts'
-import { findUnlistedNetwork } from '../enabled.ts'
-import { isPublicPageAtLocalEdge } from './own-origin.ts'
 import { refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
+import { BEARER, readBearer } from './credentials.ts'
+import { isPublicPageAtLocalEdge } from './own-origin.ts'
 
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
   if (c.get('settings').ADMIN_TOKEN === undefined) {

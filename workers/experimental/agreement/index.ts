@@ -2,6 +2,8 @@
 // admits a peer just as it would to the room, and connects it to the room's *log*, the Durable
 // Object that orders proposals and stores decisions.
 
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   agreementObjectName,
   CALLER_HEADER,
@@ -12,14 +14,12 @@ import {
   findRoomSetting,
   type RoomLists,
 } from '../../../protocol/experimental/agreement/settings.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { getAddressOrPrefix } from '../../core/client-address.ts'
 import { keyedHash } from '../../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../../core/feature.ts'
-import { getAddressOrPrefix } from '../../core/client-address.ts'
 import { refuseUpgrade } from '../../core/refusal.ts'
-import { socketRequest, socketRoute } from '../../core/sockets.ts'
 import * as s from '../../core/schema.ts'
+import { socketRequest, socketRoute } from '../../core/sockets.ts'
 
 interface LogStub extends RoomStub {
   erase(): Promise<void>

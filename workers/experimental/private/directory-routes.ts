@@ -14,8 +14,8 @@ import {
 } from '../../../protocol/experimental/private/directory.ts'
 import { HOP_USERS_MAX } from '../../../protocol/experimental/private/limits.ts'
 import { paidWrite } from '../../core/budget.ts'
-import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { getAddressOrPrefix } from '../../core/client-address.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 import { getBody } from '../../routing/validation.ts'
 

@@ -8,25 +8,28 @@ import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { ENVELOPE_ID_BYTES } from '../../../protocol/mail/frames.ts'
-import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
-import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
-import { mailboxObjectName } from '../../../protocol/mail/mailbox/object-name.ts'
-import { joinPutBatch } from '../../../protocol/mail/put-request.ts'
-import { confirmationId, privateMailboxId } from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
+import {
+  confirmationId,
+  privateMailboxId,
+} from '../../../protocol/experimental/private/crypto/mailbox-id.ts'
 import {
   MAILBOX_SALT_BYTES,
   PRIVATE_ENVELOPE_BYTES,
   PUT_HEADER_BYTES,
 } from '../../../protocol/experimental/private/frames.ts'
 import { MAILBOX_DELETES_MAX } from '../../../protocol/experimental/private/limits.ts'
-import { hash } from '../../core/edge-keys.ts'
+import { ENVELOPE_ID_BYTES } from '../../../protocol/mail/frames.ts'
+import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
+import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
+import { mailboxObjectName } from '../../../protocol/mail/mailbox/object-name.ts'
+import { joinPutBatch } from '../../../protocol/mail/put-request.ts'
 import { getPayer, pay } from '../../core/budget.ts'
+import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
-import { getBody } from '../../routing/validation.ts'
 import type { MailboxStub } from '../../mail/index.ts'
+import { getBody } from '../../routing/validation.ts'
 import { getDirectory, HOP_ENTRY_COST } from './directory-routes.ts'
 
 interface Bindings extends Env {

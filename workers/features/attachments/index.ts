@@ -1,8 +1,12 @@
 // Routes for attachments that expire.
 //
-// Attachments that belong to a document have separate routes (workers/features/documents/attachments.ts),
-// which check the document's rules and then use the handlers that this file exports.
+// Attachments that belong to a document have separate routes
+// (workers/features/documents/attachments.ts), which check the document's rules and then use the
+// handlers that this file exports.
 
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import type { Remote } from '../../../protocol/core/edge/service-object.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   ATTACHMENT_BUDGET_SCALE,
   ATTACHMENTS_STORED_BYTES_MAX,
@@ -25,9 +29,6 @@ import {
   getAttachment,
   getAttachmentBudget,
 } from '../../../protocol/features/attachments/service.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import type { Remote } from '../../../protocol/core/edge/service-object.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { getPayer } from '../../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, PeerRule } from '../../core/feature.ts'
 import { labels, type MetricsPage } from '../../core/metrics/prometheus.ts'

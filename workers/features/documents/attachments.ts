@@ -6,16 +6,20 @@
 // A finished upload is adopted by the document's Durable Object, and then lives as
 // long as the document. A detached attachment is erased after a week, unless it is adopted again.
 
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
   ACCESS_KEY_HEADER,
   FILE_COMPLETE_STATUS,
   getAttachment,
 } from '../../../protocol/features/attachments/service.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
+import { pay, tryToPay } from '../../core/budget.ts'
+import type { EdgeContext, Route, Routes } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import * as s from '../../core/schema.ts'
 import {
   ATTACHMENT_ROUTES,
   checkBudget,
@@ -23,10 +27,6 @@ import {
   readChunk,
   refuseLostUpload,
 } from '../attachments/index.ts'
-import { pay, tryToPay } from '../../core/budget.ts'
-import type { EdgeContext, Route, Routes } from '../../core/feature.ts'
-import { refuse } from '../../core/refusal.ts'
-import * as s from '../../core/schema.ts'
 import {
   getRequestedLog,
   type LogStub,

@@ -1,22 +1,28 @@
 // The edge's feature for shared documents. Its main route opens the socket to a document's Durable
 // Object. A room can have a document of its own, which is open to the users who may join that room.
 
-import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
 import { DOCUMENT_SCOPE, isForNetwork } from '../../../protocol/core/access/access.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { text } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { offeredJoin } from '../../../protocol/rooms/upgrade-headers.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
 import { valuesWithPrefix } from '../../../protocol/core/wire/subprotocols.ts'
-import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../../protocol/features/documents/frames.ts'
-import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../../protocol/features/documents/limits.ts'
+import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
+import {
+  DOCUMENT_HEADERS,
+  READ_SUBPROTOCOL_PREFIX,
+} from '../../../protocol/features/documents/frames.ts'
+import {
+  DOCUMENT_BYTES_MAX,
+  DOCUMENT_IDLE_MS,
+} from '../../../protocol/features/documents/limits.ts'
+import { offeredJoin } from '../../../protocol/rooms/upgrade-headers.ts'
 import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuseUpgrade } from '../../core/refusal.ts'
-import { socketRequest, socketRoute } from '../../core/sockets.ts'
 import * as s from '../../core/schema.ts'
+import { socketRequest, socketRoute } from '../../core/sockets.ts'
 import { attachmentRoutes } from './attachments.ts'
 import {
   DOCUMENT_PATH_SCHEMA,

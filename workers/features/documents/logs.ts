@@ -6,7 +6,10 @@ import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import { CATALOGUE_SALT, documentId } from '../../../protocol/features/documents/crypto/document-id.ts'
+import {
+  CATALOGUE_SALT,
+  documentId,
+} from '../../../protocol/features/documents/crypto/document-id.ts'
 import type { Share } from '../../../protocol/features/documents/shares.ts'
 import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, RoomStub } from '../../core/feature.ts'

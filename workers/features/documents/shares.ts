@@ -1,5 +1,5 @@
-// Routes for shares (protocol/features/documents/shares.ts), which wait in the Durable Object of the
-// recipient's catalogue.
+// Routes for shares (protocol/features/documents/shares.ts), which wait in the Durable Object of
+// the recipient's catalogue.
 
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'

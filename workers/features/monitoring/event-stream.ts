@@ -2,17 +2,17 @@
 // takes a snapshot every few seconds and sends the differences, so a watcher does not keep any
 // Durable Object awake.
 
-import type { Ban } from '../../../protocol/features/admin/blacklist/machine.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
+import type { Ban } from '../../../protocol/features/admin/blacklist/machine.ts'
 import type { NetworkHealth } from '../../../protocol/features/monitoring/health.ts'
 import { STREAM_LIFETIME_MS } from '../../../protocol/features/monitoring/limits.ts'
-import { blacklistService } from '../admin/blacklist/index.ts'
-import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { addressToLimit } from '../../core/client-address.ts'
-import { takeSocketToken } from '../../rate-limit/rate-limit.ts'
-import { ADMIN_ERRORS } from '../../routing/openapi.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
+import { takeSocketToken } from '../../rate-limit/rate-limit.ts'
+import { ADMIN_ERRORS } from '../../routing/openapi.ts'
+import { blacklistService } from '../admin/blacklist/index.ts'
 import { CACHE_LIFETIME_MS, cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 import { findVisibility, getCachedTopology, type Visibility, WHO_SEES } from './topology.ts'
 

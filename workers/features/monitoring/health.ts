@@ -3,11 +3,11 @@
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { chargedNetwork } from '../../../protocol/core/edge/budget/budget.ts'
 import { REGIONS } from '../../../protocol/core/edge/regions.ts'
-import { MAIL_REFUSALS, type MailRefusal } from '../../../protocol/mail/put-request.ts'
 import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
+import { MAIL_REFUSALS, type MailRefusal } from '../../../protocol/mail/put-request.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
-import { checkBudgetCached } from '../../routing/health.ts'
 import * as s from '../../core/schema.ts'
+import { checkBudgetCached } from '../../routing/health.ts'
 import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 
 export const region = s.oneOf([...REGIONS, 'unknown'])

@@ -5,8 +5,8 @@
 // therefore stays alive for a while through `waitUntil`, and then flushes all that has been
 // collected. No response waits for that.
 
-import { sleep } from '../../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { addMetric } from '../../../protocol/core/edge/metrics.ts'
@@ -25,8 +25,8 @@ import type { Env, Exchange } from '../../core/feature.ts'
 import { getUnreportedCounts, takeUnreportedCounts } from '../../core/metrics/counters.ts'
 import { logFailure } from '../../core/metrics/log.ts'
 import { wasRefused } from '../../core/refusal.ts'
-import { getCfProperties, getRequestRegion } from '../../routing/region.ts'
 import { getFailedRoute } from '../../routing/metrics.ts'
+import { getCfProperties, getRequestRegion } from '../../routing/region.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so

@@ -4,7 +4,10 @@
 // arrive while it loads. Through the Cache API it is also shared with the other isolates of a data
 // centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
 
-import { metricsService, type NetworkStatus } from '../../../protocol/features/monitoring/service.ts'
+import {
+  metricsService,
+  type NetworkStatus,
+} from '../../../protocol/features/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
 import { type Loaded, SharedLoads } from '../../core/shared-loads.ts'

@@ -4,18 +4,18 @@
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { PEER_STATUSES } from '../../../protocol/features/monitoring/room-detail.ts'
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
-import { Ban, blacklistService } from '../admin/blacklist/index.ts'
-import { readBearer } from '../../core/access/credentials.ts'
 import {
   isAdminToken,
   isViewOpen,
   recordAdminRequest,
   refuseUnlessAdmin,
 } from '../../core/access/admin-token.ts'
+import { readBearer } from '../../core/access/credentials.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
-import { ADMIN_ERRORS } from '../../routing/openapi.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
+import { ADMIN_ERRORS } from '../../routing/openapi.ts'
+import { Ban, blacklistService } from '../admin/blacklist/index.ts'
 import { region, rttMs } from './health.ts'
 import { getCached } from './shared-reads.ts'
 

@@ -1,11 +1,14 @@
 // The routes that `waypost/server` calls, from within this Worker or over HTTPS.
 
-import { ATTACHMENT_ID_BYTES } from '../../../protocol/features/attachments/limits.ts'
-import { getAttachment, getAttachmentBudget } from '../../../protocol/features/attachments/service.ts'
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { ATTACHMENT_ID_BYTES } from '../../../protocol/features/attachments/limits.ts'
+import {
+  getAttachment,
+  getAttachmentBudget,
+} from '../../../protocol/features/attachments/service.ts'
 import { BACKEND_SETTINGS } from '../../../protocol/features/server/backend-host.ts'
 import { JOB_BYTES_MAX, USERS_PER_JOB_MAX } from '../../../protocol/features/server/jobs.ts'
 import { KEYS_LENGTH } from '../../../protocol/features/users/published-keys.ts'

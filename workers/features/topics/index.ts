@@ -9,20 +9,27 @@ import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   isNode,
-  regionOfNode,
   RELAY_HEADER,
-  relayObjectName,
   ROOT,
+  regionOfNode,
+  relayObjectName,
   TAG_PATTERN,
   type TopicAddress,
 } from '../../../protocol/features/topics/address.ts'
 import type { Redirect } from '../../../protocol/features/topics/relay/tree.ts'
 import type { NewSubscriber } from '../../../protocol/features/topics/relay/types.ts'
 import { TOPICS_LISTED_MAX } from '../../../protocol/features/topics/summary.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../../core/feature.ts'
-import { getRequestRegion } from '../../routing/region.ts'
-import { socketRequest, socketRoute } from '../../core/sockets.ts'
+import type {
+  EdgeContext,
+  EdgeFeature,
+  Env,
+  Namespace,
+  RoomStub,
+  Route,
+} from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
+import { socketRequest, socketRoute } from '../../core/sockets.ts'
+import { getRequestRegion } from '../../routing/region.ts'
 
 interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<RoomStub>

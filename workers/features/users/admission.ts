@@ -3,7 +3,11 @@
 // comes from its token, or from the application's `authorize` hook.
 
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { isRevoked, mayReplaceIdentity, type UserEntry } from '../../../protocol/features/users/directory.ts'
+import {
+  isRevoked,
+  mayReplaceIdentity,
+  type UserEntry,
+} from '../../../protocol/features/users/directory.ts'
 import { RESERVE_AFTER_REPLACEMENT_MS } from '../../../protocol/features/users/limits.ts'
 import { accessMode } from '../../core/access/authorization.ts'
 import type { EdgeContext } from '../../core/feature.ts'

@@ -6,7 +6,11 @@ import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { UserEntry } from '../../../protocol/features/users/directory.ts'
 import { ENTRY_CACHE_MS } from '../../../protocol/features/users/limits.ts'
-import { directoryShard, findOwner, type UserState } from '../../../protocol/features/users/shards.ts'
+import {
+  directoryShard,
+  findOwner,
+  type UserState,
+} from '../../../protocol/features/users/shards.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { SharedLoads } from '../../core/shared-loads.ts'
 

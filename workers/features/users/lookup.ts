@@ -8,7 +8,11 @@
 // is left out of the answer.
 
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { allowedLookups, type UserEntry, type UserRecord } from '../../../protocol/features/users/directory.ts'
+import {
+  allowedLookups,
+  type UserEntry,
+  type UserRecord,
+} from '../../../protocol/features/users/directory.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { findDeviceStore } from './devices.ts'

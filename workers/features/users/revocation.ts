@@ -3,8 +3,8 @@
 
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../../protocol/core/edge/budget/machine.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { LoginId } from '../../../protocol/features/users/logins.ts'
 import { getUserPayer } from '../../core/budget.ts'
 import type { EdgeContext } from '../../core/feature.ts'

@@ -3,9 +3,13 @@
 import { isAccount } from '../../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../../protocol/features/users/vouchers.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import {
+  VOUCH_AFTER_MS,
+  VOUCHER_COST,
+  VOUCHER_SETTINGS,
+} from '../../../protocol/features/users/vouchers.ts'
 import { makeVoucher } from '../../bootstrap/passes.ts'
 import { getPayer, paidWrite } from '../../core/budget.ts'
 import type { EdgeContext } from '../../core/feature.ts'

@@ -5,9 +5,13 @@ import { once } from 'node:events'
 import { createReadStream, createWriteStream, renameSync, rmSync } from 'node:fs'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip, createGzip } from 'node:zlib'
-import type { StoredObject } from '../../../../protocol/features/admin/recovery/catalog.ts'
-import { isEmptyPage, type Page, type PageContent } from '../../../../protocol/features/admin/recovery/pages.ts'
 import { plural } from '../../../../protocol/core/base/format.ts'
+import type { StoredObject } from '../../../../protocol/features/admin/recovery/catalog.ts'
+import {
+  isEmptyPage,
+  type Page,
+  type PageContent,
+} from '../../../../protocol/features/admin/recovery/pages.ts'
 import { AdminApi } from '../../../admin-api.ts'
 import { CommandError, say, showProgress } from '../../../terminal.ts'
 

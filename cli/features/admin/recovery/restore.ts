@@ -1,9 +1,9 @@
 // `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in
 // time.
 
+import { plural } from '../../../../protocol/core/base/format.ts'
 import { storeName } from '../../../../protocol/features/admin/recovery/catalog.ts'
 import type { PageOutcome } from '../../../../protocol/features/admin/recovery/pages.ts'
-import { plural } from '../../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../../admin-api.ts'
 import { CommandError, say, showProgress } from '../../../terminal.ts'
 import {

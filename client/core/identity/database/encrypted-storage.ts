@@ -14,8 +14,8 @@ import {
   entryEncryption,
 } from '../../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Fence, Row, Rows } from './database.ts'
 import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } from '../storage.ts'
+import type { Fence, Row, Rows } from './database.ts'
 
 /**
  * Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes

@@ -11,6 +11,7 @@
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES } from '../../../../protocol/core/identity/peer-id.ts'
+import type { Changes, LockOptions } from '../storage.ts'
 import {
   type Database,
   type Device,
@@ -23,7 +24,6 @@ import {
   throwDeleted,
   wrapStorageErrors,
 } from './database.ts'
-import type { Changes, LockOptions } from '../storage.ts'
 
 const NAME_PREFIX = 'waypost identity '
 const NO_RETRIES = 0

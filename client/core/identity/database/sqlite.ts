@@ -13,6 +13,7 @@ import { sleep } from '../../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { PEER_ID_BYTES } from '../../../../protocol/core/identity/peer-id.ts'
 import { type Alarm, nowMs, setAlarm } from '../../base/clock.ts'
+import type { Changes, LockOptions, Processes, ProcessSignal } from '../storage.ts'
 import {
   type Database,
   type Device,
@@ -25,7 +26,6 @@ import {
   throwDeleted,
   wrapStorageErrors,
 } from './database.ts'
-import type { Changes, LockOptions, Processes, ProcessSignal } from '../storage.ts'
 
 const FILE_SUFFIX = '.sqlite'
 

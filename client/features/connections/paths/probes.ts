@@ -1,10 +1,16 @@
 // Plugs the measurements of a client's network and of its links' paths into the core. Without them,
 // a link tries every direct connection, and uses any that works.
 
-import { attemptKind, type Profile } from '../../../../protocol/features/connections/paths/profile.ts'
 import type { IceServer } from '../../../../protocol/core/edge/bootstrap.ts'
-import { ATTEMPT_REPORTS_MAX, PROBE_VALID_MS } from '../../../../protocol/core/webrtc/paths/limits.ts'
+import {
+  ATTEMPT_REPORTS_MAX,
+  PROBE_VALID_MS,
+} from '../../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType, stunUrls } from '../../../../protocol/core/webrtc/paths/nat.ts'
+import {
+  attemptKind,
+  type Profile,
+} from '../../../../protocol/features/connections/paths/profile.ts'
 import { type FeatureHost, nowMs } from '../../../core/index.ts'
 import {
   gather,

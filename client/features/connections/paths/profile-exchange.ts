@@ -2,15 +2,6 @@
 // attempt, and which TURN server to use. The core reports the start and end of each attempt,
 // and passes on the peer's profiles. See protocol/features/connections/paths/README.md.
 
-import { PathMonitor } from '../../../../protocol/features/connections/paths/path-monitor.ts'
-import {
-  fastestServer,
-  type PerServer,
-  type Profile,
-  parseProfile,
-  serversToTime,
-  skipReason,
-} from '../../../../protocol/features/connections/paths/profile.ts'
 import { NEVER } from '../../../../protocol/core/base/units.ts'
 import { parseTurnServers, type TurnServer } from '../../../../protocol/core/edge/bootstrap.ts'
 import type { DirectWatch } from '../../../../protocol/core/link/direct-watch.ts'
@@ -20,6 +11,15 @@ import {
   PROBE_DELAY_MS,
   RELAY_CENTS,
 } from '../../../../protocol/core/webrtc/paths/limits.ts'
+import { PathMonitor } from '../../../../protocol/features/connections/paths/path-monitor.ts'
+import {
+  fastestServer,
+  type PerServer,
+  type Profile,
+  parseProfile,
+  serversToTime,
+  skipReason,
+} from '../../../../protocol/features/connections/paths/profile.ts'
 import type { NegotiationObserver, ObservedNegotiation } from '../../../core/internals.ts'
 import type { LocalNetwork, Probes } from './probes.ts'
 

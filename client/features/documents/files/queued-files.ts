@@ -15,6 +15,8 @@ import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/err
 import { orAborted, SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
 import { problemError } from '../../../../protocol/features/documents/problems.ts'
+import { getFeatureHost } from '../../../core/index.ts'
+import { withTabLock } from '../../../core/internals.ts'
 import {
   type Attachment,
   type AttachmentCallOptions,
@@ -27,8 +29,6 @@ import {
   remove,
   UploadQueue,
 } from '../../attachments/index.ts'
-import { getFeatureHost } from '../../../core/index.ts'
-import { withTabLock } from '../../../core/internals.ts'
 import type { Replica } from '../replica.ts'
 import { queueFolder } from '../storage/keys.ts'
 

@@ -1,7 +1,7 @@
 // Syncs the documents that the application does not have open.
-// protocol/features/documents/background-sync.ts decides when a round runs, and which documents of the
-// catalogue it takes. A round uploads their unsent edits, and a refresh also downloads some that
-// others may have changed.
+// protocol/features/documents/background-sync.ts decides when a round runs, and which documents of
+// the catalogue it takes. A round uploads their unsent edits, and a refresh also downloads some
+// that others may have changed.
 //
 // The background sync chooses documents by their *check date*, the time when the edge last answered
 // this device about them. A successful sync records it by itself. We record it for a document that
@@ -19,8 +19,8 @@ import {
 } from '../../../../protocol/features/documents/background-sync.ts'
 import { wallClockMs } from '../../../core/index.ts'
 import {
-  getEdges,
   leaseClockMs as clockIncludingSleepMs,
+  getEdges,
   withTabLock,
 } from '../../../core/internals.ts'
 import { type DocumentAccess, deriveMemberAccess, findRoomAccess } from '../access.ts'

@@ -19,7 +19,12 @@ import { lazy } from '../../../../protocol/core/base/promises.ts'
 import { open } from '../../../../protocol/core/crypto/hpke.ts'
 import { HISTORY_DAYS } from '../../../../protocol/features/documents/background-sync.ts'
 import { UNDELETE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
-import { SHARE, type Share, shareContext, shareKey } from '../../../../protocol/features/documents/shares.ts'
+import {
+  SHARE,
+  type Share,
+  shareContext,
+  shareKey,
+} from '../../../../protocol/features/documents/shares.ts'
 import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
 import { loadCode, wallClockMs } from '../../../core/index.ts'
 import { getReplacement } from '../../../core/internals.ts'

@@ -6,7 +6,10 @@
 // identity must look up the ids of the inherited documents in the catalogue.
 
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { CATALOGUE_SALT, documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'
+import {
+  CATALOGUE_SALT,
+  documentId,
+} from '../../../../protocol/features/documents/crypto/document-id.ts'
 import type { FeatureHost } from '../../../core/index.ts'
 import { getReplacement, type Identity } from '../../../core/internals.ts'
 import { getUsers } from '../../users/index.ts'

@@ -7,9 +7,15 @@ import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { NO_BYTES, SECOND_MS } from '../../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import type { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
-import { type AclSlot, invitationExpiresAtMs } from '../../../../protocol/features/documents/acl-slot.ts'
+import {
+  type AclSlot,
+  invitationExpiresAtMs,
+} from '../../../../protocol/features/documents/acl-slot.ts'
 import { EpochKeys, openEpochs } from '../../../../protocol/features/documents/crypto/keys.ts'
-import { type MemberKeys, memberRecord } from '../../../../protocol/features/documents/crypto/member-keys.ts'
+import {
+  type MemberKeys,
+  memberRecord,
+} from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import {
   type DocumentRole,
   type GroupRole,

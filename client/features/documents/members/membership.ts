@@ -12,7 +12,10 @@ import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'
 import { type EpochKeys, openEpochs } from '../../../../protocol/features/documents/crypto/keys.ts'
-import { type MemberKeys, memberRecord } from '../../../../protocol/features/documents/crypto/member-keys.ts'
+import {
+  type MemberKeys,
+  memberRecord,
+} from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import { EntrySignatures } from '../../../../protocol/features/documents/crypto/signatures.ts'
 import {
   type DocumentRole,
@@ -140,9 +143,7 @@ export class Membership implements MembersView {
   get lacksEnvelope(): boolean {
     // Until we have a slot of our own, we read with that of our invitation or a former identity.
     const ownKeys = [this.self, this.invitation, ...this.former]
-    const location = ownKeys
-      .map((keys) => keys && this.acl.find(keys.id))
-      .find(Boolean)?.envelope
+    const location = ownKeys.map((keys) => keys && this.acl.find(keys.id)).find(Boolean)?.envelope
 
     return location !== undefined && this.acl.envelopeAt(location) === undefined
   }

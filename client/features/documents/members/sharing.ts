@@ -7,7 +7,10 @@ import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { seal } from '../../../../protocol/core/crypto/hpke.ts'
 import type { PeerId } from '../../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
-import { SHARE_NAME_LENGTH_MAX, shareContext } from '../../../../protocol/features/documents/shares.ts'
+import {
+  SHARE_NAME_LENGTH_MAX,
+  shareContext,
+} from '../../../../protocol/features/documents/shares.ts'
 import type { UserRecord } from '../../../../protocol/features/users/directory.ts'
 import {
   fetchKeys,

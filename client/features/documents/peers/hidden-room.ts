@@ -7,9 +7,9 @@
 
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
-import { openHolder } from '../../connections/index.ts'
 import { type Endpoint, type FeatureHost, meet, nowMs, setAlarm } from '../../../core/index.ts'
 import { getLinks } from '../../../core/internals.ts'
+import { openHolder } from '../../connections/index.ts'
 import type { Replica } from '../replica.ts'
 
 /** A joining peer connects to this many members, which forward its updates to the others. */

@@ -13,15 +13,19 @@ import { concat, equalBytes, utf8, WireError } from '../../../../protocol/core/b
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
-import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import { DENIED } from '../../../../protocol/core/wire/frame-registry.ts'
 import { invitationExpiresAtMs } from '../../../../protocol/features/documents/acl-slot.ts'
 import { type EpochKeys, presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'
 import { deriveDocumentKey } from '../../../../protocol/features/documents/crypto/member-keys.ts'
-import { encodeLogEntry, type LogEntry, needsSendRight } from '../../../../protocol/features/documents/entry.ts'
+import {
+  encodeLogEntry,
+  type LogEntry,
+  needsSendRight,
+} from '../../../../protocol/features/documents/entry.ts'
 import {
   type Endpoint,
   type FeatureHost,

@@ -11,9 +11,12 @@
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
-import { isInNextEntry, type WaitingEdit } from '../../../../protocol/features/documents/append-schedule.ts'
+import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
+import {
+  isInNextEntry,
+  type WaitingEdit,
+} from '../../../../protocol/features/documents/append-schedule.ts'
 import { LOG_START, type LogPosition } from '../../../../protocol/features/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../../../protocol/features/documents/limits.ts'
 import type { LogRow } from '../../../../protocol/features/documents/sync-types.ts'

@@ -14,7 +14,12 @@ import {
   type JobRunner,
   readValue,
 } from '../../../../protocol/features/server/backend-host.ts'
-import { decodeJob, encodeFailure, encodeResult, type Job } from '../../../../protocol/features/server/jobs.ts'
+import {
+  decodeJob,
+  encodeFailure,
+  encodeResult,
+  type Job,
+} from '../../../../protocol/features/server/jobs.ts'
 import {
   type MailSchedule,
   NO_MAIL,

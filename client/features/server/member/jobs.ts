@@ -3,7 +3,6 @@
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../../protocol/core/base/priority-queue.ts'
 import { CHANNEL_NAME_LENGTH_MAX } from '../../../../protocol/core/channels/messages.ts'
-import { MAIL_TTL_MAX_MS } from '../../../../protocol/mail/limits.ts'
 import type { BackendHost } from '../../../../protocol/features/server/backend-host.ts'
 import {
   DOCUMENT_LOG_BYTES_MAX,
@@ -13,7 +12,14 @@ import {
   type JobResult,
   MisuseError,
 } from '../../../../protocol/features/server/jobs.ts'
-import { checkChoice, checkDuration, checkOptions, oncePer, wallClockMs } from '../../../core/index.ts'
+import { MAIL_TTL_MAX_MS } from '../../../../protocol/mail/limits.ts'
+import {
+  checkChoice,
+  checkDuration,
+  checkOptions,
+  oncePer,
+  wallClockMs,
+} from '../../../core/index.ts'
 import { enrolFromSecrets } from '../add-users.ts'
 import { Transport } from '../transport.ts'
 import { RoomKeys } from './room-keys.ts'

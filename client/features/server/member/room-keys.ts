@@ -1,6 +1,6 @@
 // Hands out the keys of the rooms' documents, records who holds them, and rotates them. When a
-// holder loses access, protocol/features/server/key-holders.ts decides when the rotation is due. No key is
-// handed out while a rotation is due, or before its user has been recorded as a holder.
+// holder loses access, protocol/features/server/key-holders.ts decides when the rotation is due. No
+// key is handed out while a rotation is due, or before its user has been recorded as a holder.
 //
 // The backend can be stopped at any time. So each rotation is first stored as an intent, which is
 // deleted only once the edge has the document's new ACL. `#syncAndRotate` reads it,
@@ -18,7 +18,11 @@ import { ASSUMED_LIFETIME_DAYS } from '../../../../protocol/core/edge/budget/lim
 import { withReserve } from '../../../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../../../protocol/features/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../../../protocol/features/documents/room-key.ts'
-import type { BackendHost, BackendStore, Safeguard } from '../../../../protocol/features/server/backend-host.ts'
+import type {
+  BackendHost,
+  BackendStore,
+  Safeguard,
+} from '../../../../protocol/features/server/backend-host.ts'
 import type { JobInput } from '../../../../protocol/features/server/jobs.ts'
 import {
   type AccessChange,

@@ -30,16 +30,28 @@ import {
   type LogPage,
   parsePage,
 } from '../../../../protocol/features/documents/frames.ts'
-import { CHECKPOINT_RETRY_MS, SINGLE_FRAME_EDIT_BYTES } from '../../../../protocol/features/documents/limits.ts'
+import {
+  CHECKPOINT_RETRY_MS,
+  SINGLE_FRAME_EDIT_BYTES,
+} from '../../../../protocol/features/documents/limits.ts'
 import {
   problemError,
   refusedChangeError,
   SyncFailure,
   toWriteProblem,
 } from '../../../../protocol/features/documents/problems.ts'
-import type { CheckpointRequest, DocumentLog } from '../../../../protocol/features/documents/room-log.ts'
+import type {
+  CheckpointRequest,
+  DocumentLog,
+} from '../../../../protocol/features/documents/room-log.ts'
 import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
-import { type FeatureHost, getFeatureHost, nowMs, type Waypost, within } from '../../../core/index.ts'
+import {
+  type FeatureHost,
+  getFeatureHost,
+  nowMs,
+  type Waypost,
+  within,
+} from '../../../core/index.ts'
 import {
   type DocumentAccess,
   derivePrivateAccess,
@@ -51,8 +63,8 @@ import {
   openLogSocket,
   type Upload,
 } from '../../documents/log/connection.ts'
-import { Membership } from '../../documents/members/membership.ts'
 import { AclChanges } from '../../documents/members/acl-changes.ts'
+import { Membership } from '../../documents/members/membership.ts'
 import { FOLDERS } from '../../documents/storage/keys.ts'
 import { mergeInHalves } from '../../documents/yjs.ts'
 

@@ -11,6 +11,9 @@
 // bans in one row, so that a fetch reads only that row.
 
 import { eq } from 'drizzle-orm'
+import { FULL_BUCKET, type Rate, take } from '../../../../protocol/core/base/token-bucket.ts'
+import { BUDGET_SCALE_SETTING } from '../../../../protocol/core/edge/budget/limits.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { STORED_BANS_RATE } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import {
   type AdminBanDetails,
@@ -22,9 +25,6 @@ import {
   type BlacklistService,
 } from '../../../../protocol/features/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import { FULL_BUCKET, type Rate, take } from '../../../../protocol/core/base/token-bucket.ts'
-import { BUDGET_SCALE_SETTING } from '../../../../protocol/core/edge/budget/limits.ts'
-import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { Tables } from '../../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'

@@ -6,6 +6,8 @@
 // happens only during a join or a message. docs/decisions/0003-abuse.md lists the resulting
 // delays.
 
+import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
+import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import {
   BlacklistCache,
   type BlacklistCopy,
@@ -19,9 +21,10 @@ import {
   SHORT_COPY_AGE_MS,
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import type { BanList } from '../../../../protocol/features/admin/blacklist/machine.ts'
-import { OffenceCounter, toOffence } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
-import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
+import {
+  OffenceCounter,
+  toOffence,
+} from '../../../../protocol/features/admin/blacklist/offences.ts'
 import type { ObjectFeature, PeerGuard, Refusal, SocketHost } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 import { Blacklist } from './blacklist.ts'

@@ -1,6 +1,9 @@
 // The service that stores whether the deployment is being drained.
 
-import { DRAIN_NOTICE_MS, type DrainService } from '../../../../protocol/features/admin/drain/service.ts'
+import {
+  DRAIN_NOTICE_MS,
+  type DrainService,
+} from '../../../../protocol/features/admin/drain/service.ts'
 import type { ObjectFeature } from '../../../core/feature.ts'
 
 const LEAVE_AT = 'leaveAtMs'

@@ -6,14 +6,14 @@
 // write and when it is deleted.
 
 import { and, gte, isNotNull, lt, sql } from 'drizzle-orm'
+import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
+import { type ServiceEnv, serviceClient } from '../../../../protocol/core/edge/service-object.ts'
 import {
   CATALOG_LIST_MAX,
   type CatalogService,
   REWIND_WINDOW_MS,
   type StoredObject,
 } from '../../../../protocol/features/admin/recovery/catalog.ts'
-import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
-import { type ServiceEnv, serviceClient } from '../../../../protocol/core/edge/service-object.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 import { retryOnce } from '../../../core/object-calls.ts'
 import { listenToStorage, type StorageListener } from '../../../core/storage-events.ts'

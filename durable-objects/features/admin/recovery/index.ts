@@ -5,7 +5,11 @@
 // A request that the object cannot make sense of throws a RangeError, TypeError or SyntaxError. The
 // Worker reports those to the administrator as refusals, and any other error as its own fault.
 
-import { BACKED_UP_STORES, storeName } from '../../../../protocol/features/admin/recovery/catalog.ts'
+import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
+import {
+  BACKED_UP_STORES,
+  storeName,
+} from '../../../../protocol/features/admin/recovery/catalog.ts'
 import type {
   PageOutcome,
   PageWrite,
@@ -13,7 +17,6 @@ import type {
   RecoveryRequest,
   StorageState,
 } from '../../../../protocol/features/admin/recovery/pages.ts'
-import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../../core/feature.ts'
 import { deleteEverything, RESTORE_KEY } from '../../../core/storage-events.ts'
 import { BackupCatalog, CatalogEntry } from './catalog.ts'

@@ -14,7 +14,10 @@ import {
 } from '../../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
 import { MIB } from '../../../../protocol/core/base/units.ts'
-import { SIGNALING_LIMITS, type SocketLimits } from '../../../../protocol/core/edge/compat/limits.ts'
+import {
+  SIGNALING_LIMITS,
+  type SocketLimits,
+} from '../../../../protocol/core/edge/compat/limits.ts'
 import {
   COMPAT_VERSION,
   CompatSockets,

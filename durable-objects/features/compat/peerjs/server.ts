@@ -8,6 +8,13 @@
 // the automatic reply to heartbeats while an offer is pending. Each heartbeat then reaches the
 // shard, which checks for expired offers.
 
+import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
+import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+import { fromStoredPayer } from '../../../../protocol/core/edge/budget/payer.ts'
+import { SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
+import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
+import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
+import { CLOSE_ABNORMAL } from '../../../../protocol/core/wire/frame-registry.ts'
 import {
   createExpirySignal,
   isRandomPeerjsId,
@@ -25,13 +32,6 @@ import {
   peerjsShardIndex,
   toPeerjsSignal,
 } from '../../../../protocol/features/compat/peerjs/signals.ts'
-import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
-import { fromStoredPayer } from '../../../../protocol/core/edge/budget/payer.ts'
-import { SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
-import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
-import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
-import { CLOSE_ABNORMAL } from '../../../../protocol/core/wire/frame-registry.ts'
 import { CompatServer, type ShardBindings, Shards } from '../../../core/compat/compat-server.ts'
 import { CompatSockets } from '../../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../../core/log-failure.ts'

@@ -7,6 +7,8 @@
 // hibernation, a shard rebuilds its swarms by asking all shards for their members
 // (`listMemberships`).
 
+import { shardIndex } from '../../../../protocol/core/base/names.ts'
+import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
 import {
   TRACKER_LIMITS,
   TRACKER_SHARDS,
@@ -27,8 +29,6 @@ import {
   Swarms,
   updateMembership,
 } from '../../../../protocol/features/compat/tracker/swarms.ts'
-import { shardIndex } from '../../../../protocol/core/base/names.ts'
-import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
 import { CompatServer, type ShardBindings, Shards } from '../../../core/compat/compat-server.ts'
 import { CompatSockets } from '../../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../../core/log-failure.ts'

@@ -3,6 +3,7 @@
 // Subscriptions are saved only with their sockets, so they survive hibernation, and a crash leaves
 // no stale subscriber. The constructor rebuilds the index by topic from them.
 
+import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
 import {
   areTopicsWithinLimits,
   buildPublishFrame,
@@ -11,7 +12,6 @@ import {
   Y_WEBRTC_PING,
   Y_WEBRTC_PONG,
 } from '../../../../protocol/features/compat/y-webrtc/frames.ts'
-import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
 import { CompatServer } from '../../../core/compat/compat-server.ts'
 import { CompatSockets } from '../../../core/compat/compat-sockets.ts'
 import type { AcceptResult } from '../../../core/sockets/socket-object.ts'

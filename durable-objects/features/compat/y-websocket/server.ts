@@ -6,6 +6,15 @@
 // The object also relays its clients' awareness. On an edge without access control, it deletes an
 // idle document, because those of anonymous users would otherwise accumulate.
 
+import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
+import { DAY_MS, KIB, MIB } from '../../../../protocol/core/base/units.ts'
+import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../../../protocol/core/edge/budget/limits.ts'
+import { type Amount, NOTHING, plus } from '../../../../protocol/core/edge/budget/machine.ts'
+import { fromStoredPayer, type Payer } from '../../../../protocol/core/edge/budget/payer.ts'
+import { findQuotaProblem } from '../../../../protocol/core/edge/budget/quota.ts'
+import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
+import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
   type AwarenessClock,
   AwarenessTable,
@@ -17,16 +26,10 @@ import {
   parseYjsFrame,
   syncFrame,
 } from '../../../../protocol/features/compat/y-websocket/frames.ts'
-import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../../protocol/features/compat/y-websocket/limits.ts'
-import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import { DAY_MS, KIB, MIB } from '../../../../protocol/core/base/units.ts'
-import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../../../protocol/core/edge/budget/limits.ts'
-import { type Amount, NOTHING, plus } from '../../../../protocol/core/edge/budget/machine.ts'
-import { fromStoredPayer, type Payer } from '../../../../protocol/core/edge/budget/payer.ts'
-import { findQuotaProblem } from '../../../../protocol/core/edge/budget/quota.ts'
-import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
-import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
+import {
+  IDLE_DAYS,
+  Y_WEBSOCKET_LIMITS,
+} from '../../../../protocol/features/compat/y-websocket/limits.ts'
 import { CompatServer } from '../../../core/compat/compat-server.ts'
 import { CompatSockets } from '../../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../../core/log-failure.ts'

@@ -12,10 +12,10 @@ import {
   mergeUpdates,
   transact,
 } from 'yjs'
-import { DOCUMENT_WEIGHT_MAX } from '../../../../protocol/features/compat/y-websocket/limits.ts'
-import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
+import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import type { Amount } from '../../../../protocol/core/edge/budget/machine.ts'
+import { DOCUMENT_WEIGHT_MAX } from '../../../../protocol/features/compat/y-websocket/limits.ts'
 import { Tables } from '../../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { updates } from './schema.ts'

@@ -439,11 +439,7 @@ function drawReserve(
 }
 
 /** Refills the account's reserve. Returns false if the revocation does not earn a refill. */
-function refillReserve(
-  state: ReserveState,
-  accountId: number,
-  revocation: RefillReason,
-): boolean {
+function refillReserve(state: ReserveState, accountId: number, revocation: RefillReason): boolean {
   const { used, refills } = state.reserves.get(accountId) ?? UNUSED_RESERVE
   if (used.rows === 0) {
     return false // An unused reserve must not cost a refill.

@@ -15,9 +15,9 @@
 // can detect a rollback. IVs are random, which is safe for up to 2^32 writes per identity. That is
 // ten writes per second for thirteen years.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
-import { BoundedMap } from '../../base/bounded-map.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import type { Subtle, SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'

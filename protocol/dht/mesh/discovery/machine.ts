@@ -13,8 +13,8 @@
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
-import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/collections.ts'
+import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { compareBytes, compareDistance, sharedBits } from '../../key-space.ts'
 import {
   DISCOVERY_BITS_MAX,

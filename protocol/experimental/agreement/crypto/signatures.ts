@@ -29,7 +29,10 @@ import {
 
 export type Crypto = Pick<Suite, 'hash' | 'signatures'>
 
-/** The vertices of a DAG (protocol/experimental/dag) are signed as proposals too, and share this label. */
+/**
+ * The vertices of a DAG (protocol/experimental/dag) are signed as proposals too, and share this
+ * label.
+ */
 const PROPOSAL_CONTEXT = utf8('waypost/1 vertex')
 const VOTE_CONTEXT = utf8('waypost/1 vote')
 const PASSWORD_TAG_BYTES = 16

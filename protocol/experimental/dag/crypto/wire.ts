@@ -1,21 +1,21 @@
 // The wire formats and hashes of a DAG. ../README.md describes the layouts.
 //
 // A DAG is a graph of signed changes (*vertices*). Its members vote in an *agreement* (see
-// protocol/experimental/agreement) to make a *batch* of vertices final, and the state after each batch is a
-// *checkpoint*.
+// protocol/experimental/agreement) to make a *batch* of vertices final, and the state after each
+// batch is a *checkpoint*.
 //
 // A vertex is signed and encoded like a proposal of the agreement. It names the DAG's own id in
 // place of the agreement's id, so it cannot be replayed as a proposal, or in another DAG.
 
 import { sha256 } from '@noble/hashes/sha2.js'
-import { type Crypto, isSignedFor, signProposal } from '../../agreement/crypto/signatures.ts'
-import { decodeProposal, ignoreMalformed } from '../../agreement/crypto/wire.ts'
-import type { SignedProposal } from '../../agreement/types.ts'
-import { copyValue } from '../../agreement/values.ts'
 import { utf8 } from '../../../core/base/bytes.ts'
 import * as t from '../../../core/base/codec.ts'
 import { toBase64url } from '../../../core/base/encoding.ts'
 import { type Hash, SIZES, type SigningKey } from '../../../core/crypto/suite.ts'
+import { type Crypto, isSignedFor, signProposal } from '../../agreement/crypto/signatures.ts'
+import { decodeProposal, ignoreMalformed } from '../../agreement/crypto/wire.ts'
+import type { SignedProposal } from '../../agreement/types.ts'
+import { copyValue } from '../../agreement/values.ts'
 import { BATCH_BYTES_MAX, PARENTS_MAX, TIPS_MAX } from '../limits.ts'
 
 const TEXT = t.sized(t.text, t.u8)

@@ -5,8 +5,8 @@
 // random order, and each packet uses one slot. So a user sends equally many packets to all hops,
 // whether or not it has messages.
 
-import type { Random } from '../../../core/base/machine-interface.ts'
 import { shuffled } from '../../../core/base/collections.ts'
+import type { Random } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, SLOTS_PER_HOP } from '../limits.ts'
 

@@ -6,8 +6,8 @@
 // *layer*: entry, middle or delivery. A route passes through one hop of each, in that order. The
 // *ranking* is this user's own order of preference among hops.
 
-import type { Random } from '../../../core/base/machine-interface.ts'
 import { shuffled } from '../../../core/base/collections.ts'
+import type { Random } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, UNKNOWN_ASN } from '../directory.ts'
 import { LAYER_HOPS_MIN } from '../limits.ts'

@@ -6,8 +6,8 @@
 // and delivery hop at the ends of its route (route-ends.ts), and picks a new middle hop for each
 // cell.
 
-import type { Machine } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/collections.ts'
+import type { Machine } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, type Layer, takeCensus } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'

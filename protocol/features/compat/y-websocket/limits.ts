@@ -5,9 +5,9 @@ import type { SocketLimits } from '../../../core/edge/compat/limits.ts'
 
 /**
  * Maximum estimated memory use of a document, in bytes
- * (durable-objects/features/compat/y-websocket/weight.ts). A document above this limit is compacted, and an
- * update above it is refused. A document and an update together must stay far below the 128 MB that
- * the objects of an isolate share.
+ * (durable-objects/features/compat/y-websocket/weight.ts). A document above this limit is
+ * compacted, and an update above it is refused. A document and an update together must stay far
+ * below the 128 MB that the objects of an isolate share.
  */
 export const DOCUMENT_WEIGHT_MAX = 24 * MIB
 

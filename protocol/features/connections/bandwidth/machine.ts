@@ -1,6 +1,6 @@
-// Decides when data may be sent. The host (client/features/connections/traffic.ts) asks before it sends, and
-// each request is answered by exactly one `grant` or `refuse`. Every request waits for our upload
-// limits, in total and per peer. Beyond that, the three kinds of request differ:
+// Decides when data may be sent. The host (client/features/connections/traffic.ts) asks before it
+// sends, and each request is answered by exactly one `grant` or `refuse`. Every request waits for
+// our upload limits, in total and per peer. Beyond that, the three kinds of request differ:
 //
 //   wholeMessage  is batched on a poor link, and refused if it exceeds the forwarding limits or
 //                 the queue is full. A refused message counts towards no limit.

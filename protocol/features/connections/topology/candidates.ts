@@ -6,8 +6,8 @@
 // and wait for its roster. While the edge is unreachable, we ask our neighbours to introduce theirs
 // instead.
 
-import type { Random } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/collections.ts'
+import type { Random } from '../../../core/base/machine-interface.ts'
 import type { Backoff } from '../backoff.ts'
 import { ANSWER_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMemberMs } from './coordinates.ts'

@@ -6,8 +6,8 @@
 //   accepted    it is our neighbour, until either side sends `prune`
 //
 // Periodic rounds retry empty slots and replace neighbours. The host,
-// client/features/connections/overlay.ts, sends the messages, and keeps a link open from a `hold` effect
-// until its `release`.
+// client/features/connections/overlay.ts, sends the messages, and keeps a link open from a `hold`
+// effect until its `release`.
 //
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.

@@ -194,12 +194,7 @@ export async function openEpochs(
 }
 
 /** Opens the slot's envelope. The creator has none at first, and derives the keys instead. */
-async function openSecret(
-  suite: Suite,
-  acl: DocumentAcl,
-  slot: AclSlot,
-  member: MemberKeys,
-) {
+async function openSecret(suite: Suite, acl: DocumentAcl, slot: AclSlot, member: MemberKeys) {
   const { envelope, sealingKey } = slot
   if (envelope === undefined) {
     const readKey = deriveDocumentKey(suite, member.seed, 'read')

@@ -1,6 +1,6 @@
-// The state machine of one subscriber of a topic, hosted by client/features/topics/subscription.ts. Normally
-// the relay delivers every message. Neighbours also announce the ids of their messages to each
-// other, so that they can fetch whatever the relay failed to deliver.
+// The state machine of one subscriber of a topic, hosted by client/features/topics/subscription.ts.
+// Normally the relay delivers every message. Neighbours also announce the ids of their messages to
+// each other, so that they can fetch whatever the relay failed to deliver.
 //
 // A message arrives in a frame from the relay or from a neighbour, and waits for its certificate if
 // we lack that. The host does the cryptography: we emit a check, and it answers with `checked`. We

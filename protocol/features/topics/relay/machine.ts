@@ -1,5 +1,5 @@
-// The state machine of one relay object, hosted by durable-objects/features/topics/topic-relay.ts. It admits
-// messages, forwards them to the other nodes of the topic's tree, and writes them to its
+// The state machine of one relay object, hosted by durable-objects/features/topics/topic-relay.ts.
+// It admits messages, forwards them to the other nodes of the topic's tree, and writes them to its
 // subscribers' sockets.
 //
 // When the object hibernates, it loses everything except one stored row, which holds its place in

@@ -8,9 +8,9 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../../protocol/core/edge/trace.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { connect } from '../../../support/clients/connect.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { NodeMember, newJoin, roomUrl } from '../../../support/clients/node-member.ts'
 import { createSubprotocols, passFor } from '../../../support/clients/passes.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 interface Span {
   readonly traceId: string

@@ -3,8 +3,6 @@
 // per bucket, without exceeding a browser's link limit.
 
 import { describe, expect, it } from 'vitest'
-import { RETRY_MS } from '../../../../protocol/features/connections/limits.ts'
-import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
 import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
@@ -15,6 +13,8 @@ import {
   DISCOVERY_SPREAD_MS,
 } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import { randomPrefixInBucket, toRoomName } from '../../../../protocol/dht/mesh/discovery/rooms.ts'
+import { RETRY_MS } from '../../../../protocol/features/connections/limits.ts'
+import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { DiscoveryWorld, emptyBuckets, MESH, type Node } from './simulation.ts'
 
 const nearestOf = (node: Node, world: DiscoveryWorld) =>

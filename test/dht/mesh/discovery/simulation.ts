@@ -2,12 +2,6 @@
 // edge or a network. It records the rooms and links of each node, and how often the node entered a
 // room.
 
-import {
-  ConnectionManager,
-  type ManagerEffect,
-  type ManagerInput,
-} from '../../../../protocol/features/connections/manager/machine.ts'
-import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
   type DiscoveryEffect,
@@ -16,6 +10,12 @@ import {
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/rooms.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
+import {
+  ConnectionManager,
+  type ManagerEffect,
+  type ManagerInput,
+} from '../../../../protocol/features/connections/manager/machine.ts'
+import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
 import { World } from '../../../sim/simulator.ts'
 

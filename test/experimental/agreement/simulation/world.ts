@@ -5,8 +5,12 @@
 // the name of an honest member. An attacker therefore sees every vote that was signed, but cannot
 // forge any. Bandwidth and verification time are left to the `deliver` hook.
 
+import { NEVER, NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { Epoch, ORIGINAL_DEVICE } from '../../../../protocol/experimental/agreement/epoch.ts'
-import { isHousekeepingKey, withdrawalKey } from '../../../../protocol/experimental/agreement/keys.ts'
+import {
+  isHousekeepingKey,
+  withdrawalKey,
+} from '../../../../protocol/experimental/agreement/keys.ts'
 import { Ledger } from '../../../../protocol/experimental/agreement/ledger.ts'
 import { LogMachine } from '../../../../protocol/experimental/agreement/log/machine.ts'
 import { MemberMachine } from '../../../../protocol/experimental/agreement/member/machine.ts'
@@ -25,7 +29,6 @@ import {
   VALIDATORS,
   type Vote,
 } from '../../../../protocol/experimental/agreement/types.ts'
-import { NEVER, NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { centreOf, oneWayMs, randomPosition } from '../../../sim/latency.ts'
 import type { Random } from '../../../sim/random.ts'
 import { World as Simulator } from '../../../sim/simulator.ts'

@@ -7,7 +7,11 @@
 
 import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import type { BoxContent, Payload } from '../../../../protocol/experimental/private/crypto/boxes.ts'
-import { type Hop, LAYERS, type Layer } from '../../../../protocol/experimental/private/directory.ts'
+import {
+  type Hop,
+  LAYERS,
+  type Layer,
+} from '../../../../protocol/experimental/private/directory.ts'
 import type { RouteFrame } from '../../../../protocol/experimental/private/frames.ts'
 import { HopMachine } from '../../../../protocol/experimental/private/hop/machine.ts'
 import type { HopInput } from '../../../../protocol/experimental/private/hop/types.ts'
@@ -18,7 +22,11 @@ import {
   WARM_UP_TICKS,
 } from '../../../../protocol/experimental/private/limits.ts'
 import { SenderMachine } from '../../../../protocol/experimental/private/sender/machine.ts'
-import type { CellOrder, Outgoing, SenderInput } from '../../../../protocol/experimental/private/sender/types.ts'
+import type {
+  CellOrder,
+  Outgoing,
+  SenderInput,
+} from '../../../../protocol/experimental/private/sender/types.ts'
 import { Random } from '../../../sim/random.ts'
 
 export const TICK_MS = 5_000

@@ -2,14 +2,17 @@
 // cannot be fetched.
 
 import { describe, expect, it } from 'vitest'
+import { BucketTable } from '../../../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import {
   BlacklistCache,
   banRetryAfterMs,
   COPIES_MAX,
 } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
-import { FETCH_PAUSE_MS, SHORT_COPY_AGE_MS } from '../../../../protocol/features/admin/blacklist/limits.ts'
-import { BucketTable } from '../../../../protocol/core/edge/rate-limit/bucket-table.ts'
-import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import {
+  FETCH_PAUSE_MS,
+  SHORT_COPY_AGE_MS,
+} from '../../../../protocol/features/admin/blacklist/limits.ts'
 
 const mallory = new Uint8Array(32).fill(1)
 const alice = new Uint8Array(32).fill(2)

@@ -4,6 +4,15 @@
 import { env } from 'cloudflare:workers'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
+import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  SUBPROTOCOL,
+} from '../../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../../protocol/core/wire/frames.ts'
 import { blacklistClient } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
 import {
   BAN_UNTIL_MS_MAX,
@@ -11,17 +20,7 @@ import {
   MESSAGES_PER_CHECK,
   SHORT_COPY_AGE_MS,
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
-import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { JOIN_HEADER } from '../../../../protocol/rooms/upgrade-headers.ts'
-import {
-  CLOSE_CODE_BASE,
-  REFUSAL,
-  SUBPROTOCOL,
-} from '../../../../protocol/core/wire/frame-registry.ts'
-import { encode } from '../../../../protocol/core/wire/frames.ts'
-import { deployedWith, roomObject } from '../../../rooms/signaling-room/rooms.edge.ts'
 import {
   fetchEdge,
   newPeer as newIdentity,
@@ -30,6 +29,8 @@ import {
 } from '../../../dht/edge/http.edge.ts'
 import { MailSocket } from '../../../mail/edge/socket.edge.ts'
 import { newOwner } from '../../../mail/support/participants.ts'
+import { deployedWith, roomObject } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { createSubprotocols, passFor } from '../../../support/clients/passes.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../../support/edge/admin.ts'
 import {
   createJoinFrame,
@@ -38,7 +39,6 @@ import {
   refusedFor,
   upgrade,
 } from '../../../support/edge/socket.ts'
-import { createSubprotocols, passFor } from '../../../support/clients/passes.ts'
 import { banPeer, findListing, unbanPeer } from './listings.edge.ts'
 
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }

@@ -4,7 +4,10 @@
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../../cli/test-edge.ts'
 import type { ReadyRoom } from '../../../../client/index.ts'
-import { LONG_COPY_AGE_MS, SHORT_COPY_AGE_MS } from '../../../../protocol/features/admin/blacklist/limits.ts'
+import {
+  LONG_COPY_AGE_MS,
+  SHORT_COPY_AGE_MS,
+} from '../../../../protocol/features/admin/blacklist/limits.ts'
 import { openClient } from '../../../support/clients/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 

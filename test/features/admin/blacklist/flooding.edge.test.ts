@@ -4,9 +4,9 @@ import { afterEach, expect, it, vi } from 'vitest'
 import { REQUEST_REFUSALS_BURST } from '../../../../protocol/core/edge/rate-limit/limits.ts'
 import { requestRoute } from '../../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
-import { newPeer } from '../../../support/edge/socket.ts'
 import { passFor } from '../../../support/clients/passes.ts'
 import { CLOSED } from '../../../support/clients/tokens.ts'
+import { newPeer } from '../../../support/edge/socket.ts'
 import { findListing } from './listings.edge.ts'
 
 // Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an

@@ -1,8 +1,8 @@
 // Helpers for working with the blacklist of the edge under test.
 
 import { env } from 'cloudflare:workers'
-import { blacklistClient } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import { blacklistClient } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
 import { asAdmin } from '../../../support/edge/admin.ts'
 
 export const banPeer = (peer: Uint8Array, network: string, more: object = {}) =>

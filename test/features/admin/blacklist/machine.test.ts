@@ -2,6 +2,7 @@
 // expire, and how many peers it stores.
 
 import { describe, expect, it } from 'vitest'
+import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { BAN_WEIGHT_MIN } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import {
   BAN_LENGTHS_MS,
@@ -20,7 +21,6 @@ import {
   REPORT_WEIGHT_MIN,
   toOffence,
 } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 
 const bytesOf = (n: number) =>
   new Uint8Array(32).fill(n & 0xff).map((b, i) => (i === 0 ? n >> 8 : b))

@@ -6,9 +6,9 @@ import { openSocket } from '../../../../bench/socket.ts'
 import { splitFrames } from '../../../../protocol/core/wire/batch.ts'
 import { decode } from '../../../../protocol/core/wire/frames.ts'
 import { type FloodTerms, flood } from '../../../core/flood/flood.ts'
-import type { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { newJoin } from '../../../support/clients/node-member.ts'
 import { createSubprotocols } from '../../../support/clients/passes.ts'
+import type { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Webhook } from '../../../support/servers/webhook.ts'
 
 const JOIN_EVERY_MS = 250

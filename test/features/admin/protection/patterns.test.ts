@@ -3,12 +3,15 @@
 import { BlockList } from 'node:net'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { AttackDetector, type Pattern } from '../../../../protocol/features/admin/protection/attack-detector.ts'
 import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
 } from '../../../../protocol/core/edge/settings/filter-lists.ts'
+import {
+  AttackDetector,
+  type Pattern,
+} from '../../../../protocol/features/admin/protection/attack-detector.ts'
 
 const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)

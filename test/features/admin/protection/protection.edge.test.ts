@@ -2,7 +2,6 @@
 // connection cap.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { RECOUNT_EVERY_MS } from '../../../../protocol/features/admin/protection/attack-detector.ts'
 import {
   PROOF_OF_WORK_BITS_MAX,
   PROOF_OF_WORK_BYTES,
@@ -17,9 +16,11 @@ import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { derivePeerId, deriveSessionId } from '../../../../protocol/core/identity/keys.ts'
+import { RECOUNT_EVERY_MS } from '../../../../protocol/features/admin/protection/attack-detector.ts'
 import { joinSubprotocols } from '../../../../protocol/rooms/upgrade-headers.ts'
 import { codes, openRoomSocket, requestRoute } from '../../../core/admission/gate-requests.edge.ts'
 import { askWith, deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { passFor } from '../../../support/clients/passes.ts'
 import { ADMIN, administered, asAdmin } from '../../../support/edge/admin.ts'
 import {
   createJoinFrame,
@@ -28,7 +29,6 @@ import {
   refusedFor,
   upgrade,
 } from '../../../support/edge/socket.ts'
-import { passFor } from '../../../support/clients/passes.ts'
 
 const ORIGIN = 'https://edge.example'
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))

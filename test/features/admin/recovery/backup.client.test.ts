@@ -7,11 +7,11 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { attachments } from '../../../../client/attachments.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { body, saved, shows } from '../../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../../mail/support/clients.ts'
-import { ADMIN_TOKEN, runCli } from '../../../support/servers/cli.ts'
 import { openClient } from '../../../support/clients/clients.ts'
+import { ADMIN_TOKEN, runCli } from '../../../support/servers/cli.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { body, saved, shows } from '../../documents/helpers.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'waypost-backup-'))
 const file = join(folder, 'backup.gz')

@@ -1,8 +1,8 @@
 // The long run for recovery, which runs the restore drill and reports how long it took.
 
+import type { LongRuns } from '../../../support/long-run.ts'
 import { ADMIN_TOKEN, runCli } from '../../../support/servers/cli.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
-import type { LongRuns } from '../../../support/long-run.ts'
 
 const GOAL_S = 60
 

@@ -8,22 +8,22 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { WebsocketProvider } from 'y-websocket'
 import { Doc } from 'yjs'
-import { openAgreement } from '../../../../client/experimental/agreement/index.ts'
 import { openDht } from '../../../../client/dht/index.ts'
+import { openAgreement } from '../../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { createBackend } from '../../../../client/features/server/index.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import {
   BACKED_UP_STORES,
   type StoredObject,
   storeName,
 } from '../../../../protocol/features/admin/recovery/catalog.ts'
-import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../../mail/support/clients.ts'
-import { ADMIN_TOKEN } from '../../../support/servers/cli.ts'
 import { openClient } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { CLOSED } from '../../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../../support/clients/users.ts'
+import { ADMIN_TOKEN } from '../../../support/servers/cli.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 const ONLY_WHEN_CLOSED: readonly string[] = ['users', 'BACKENDS']
 

@@ -3,7 +3,10 @@
 import type { CompatApp } from '../../../support/compat/pages.ts'
 import type { CompatWire } from '../../../support/compat/wire.ts'
 
-export const edge = { entry: 'test/features/compat/parties/worker.edge.ts', classes: ['Chat', 'GameRoom'] }
+export const edge = {
+  entry: 'test/features/compat/parties/worker.edge.ts',
+  classes: ['Chat', 'GameRoom'],
+}
 
 export const wire: CompatWire = {
   name: 'parties',

@@ -4,10 +4,10 @@
 import { PartySocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createToken } from '../../../../client/features/server/index.ts'
-import { hostileFrames, slowReaders } from '../../../support/compat/attacks.ts'
-import { type EdgeVars, LocalEdge } from '../../../support/servers/local-edge.ts'
-import { RawSocket } from '../../../support/network/raw-socket.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { hostileFrames, slowReaders } from '../../../support/compat/attacks.ts'
+import { RawSocket } from '../../../support/network/raw-socket.ts'
+import { type EdgeVars, LocalEdge } from '../../../support/servers/local-edge.ts'
 import { edge as options, wire } from './library.ts'
 
 const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'

@@ -6,18 +6,18 @@ import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { createToken } from '../../../../client/features/server/index.ts'
 import type { CompatObject } from '../../../../durable-objects/core/compat/compat-object.ts'
+import { FLOOD, SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
 import {
   PEERJS_OFFER_TIMEOUT_MS,
   PEERJS_RESERVED_MS,
   peerjsShardIndex,
 } from '../../../../protocol/features/compat/peerjs/signals.ts'
-import { FLOOD, SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { later, testCompatRules } from '../../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../../support/edge/json-client.ts'
 import { fetchEdge } from '../../../support/edge/request.ts'
 import { freezeClock } from '../../../support/time/frozen-clock.ts'
-import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
 const { COMPAT_OBJECTS } = env as unknown as {

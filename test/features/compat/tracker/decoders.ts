@@ -1,8 +1,8 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { parseTrackerRequest } from '../../../../protocol/features/compat/tracker/requests.ts'
 import { parseJsonFields } from '../../../../protocol/core/base/parsing.ts'
+import { parseTrackerRequest } from '../../../../protocol/features/compat/tracker/requests.ts'
 import { type Decoders, ofText } from '../../../support/decoder.ts'
 
 export const decoders: Decoders = {

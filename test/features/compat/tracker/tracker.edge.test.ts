@@ -4,15 +4,15 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
+import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
+import { shardIndex } from '../../../../protocol/core/base/names.ts'
+import { SOCKETS_PER_ADDRESS_DEFAULT } from '../../../../protocol/core/edge/rate-limit/limits.ts'
 import {
   TRACKER_LIMITS,
   TRACKER_SWARMS_MAX,
   TRACKER_WARM_UP,
 } from '../../../../protocol/features/compat/tracker/limits.ts'
 import { TRACKER_RECEIVERS_MAX } from '../../../../protocol/features/compat/tracker/swarms.ts'
-import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
-import { shardIndex } from '../../../../protocol/core/base/names.ts'
-import { SOCKETS_PER_ADDRESS_DEFAULT } from '../../../../protocol/core/edge/rate-limit/limits.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../../support/edge/json-client.ts'

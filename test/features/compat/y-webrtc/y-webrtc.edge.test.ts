@@ -3,8 +3,8 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { Y_WEBRTC_LIMITS } from '../../../../protocol/features/compat/y-webrtc/frames.ts'
 import { COPIES_RATE } from '../../../../protocol/core/edge/compat/limits.ts'
+import { Y_WEBRTC_LIMITS } from '../../../../protocol/features/compat/y-webrtc/frames.ts'
 import { compatClient } from '../../../support/edge/compat-client.ts'
 import { later, testCompatRules } from '../../../support/edge/compat-rules.ts'
 

@@ -4,10 +4,10 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished } from 'vitest'
-import { yWebsocket } from '../../../../durable-objects/features/compat/y-websocket/index.ts'
 import { EdgeObject } from '../../../../durable-objects/core/edge-object.ts'
-import { AWARENESS_QUERY } from '../../../../protocol/features/compat/y-websocket/frames.ts'
+import { yWebsocket } from '../../../../durable-objects/features/compat/y-websocket/index.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
+import { AWARENESS_QUERY } from '../../../../protocol/features/compat/y-websocket/frames.ts'
 import { compatClient } from '../../../support/edge/compat-client.ts'
 
 const { COMPAT_OBJECTS } = env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace }

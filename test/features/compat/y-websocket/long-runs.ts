@@ -4,9 +4,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebsocketProvider } from 'y-websocket'
 import { Doc } from 'yjs'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import type { LongRun, LongRuns } from '../../../support/long-run.ts'
 import { seeded } from '../../../support/seeded-random.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 /**
  * Each round has new clients with empty documents, so earlier edits can only come from the edge.

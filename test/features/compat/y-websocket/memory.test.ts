@@ -6,8 +6,8 @@ import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { estimateWeight } from '../../../../durable-objects/features/compat/y-websocket/weight.ts'
-import { DOCUMENT_WEIGHT_MAX } from '../../../../protocol/features/compat/y-websocket/limits.ts'
 import { MIB } from '../../../../protocol/core/base/units.ts'
+import { DOCUMENT_WEIGHT_MAX } from '../../../../protocol/features/compat/y-websocket/limits.ts'
 
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc') as () => void

@@ -4,9 +4,12 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { WebsocketProvider } from 'y-websocket'
 import { Doc, encodeStateAsUpdate } from 'yjs'
 import { createToken } from '../../../../client/features/server/index.ts'
-import { awarenessFrame, syncFrame } from '../../../../protocol/features/compat/y-websocket/frames.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import {
+  awarenessFrame,
+  syncFrame,
+} from '../../../../protocol/features/compat/y-websocket/frames.ts'
 import { CLOSED, TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -12,9 +12,9 @@ import {
   syncFrame,
 } from '../../../../protocol/features/compat/y-websocket/frames.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { CLOSED, TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { compatClient } from '../../../support/edge/compat-client.ts'
 import { later, testCompatRules } from '../../../support/edge/compat-rules.ts'
-import { CLOSED, TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 
 const objectOf = (room: string) =>
   (env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace }).COMPAT_OBJECTS.getByName(

@@ -2,10 +2,19 @@
 // streams that yield to live traffic.
 
 import { describe, expect, it } from 'vitest'
-import { Bandwidth, WAITING_MESSAGES_MAX } from '../../../../protocol/features/connections/bandwidth/machine.ts'
-import type { BandwidthInput, SendRequest } from '../../../../protocol/features/connections/bandwidth/types.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { SHARES } from '../../../../protocol/core/base/traffic.ts'
+import {
+  Bandwidth,
+  WAITING_MESSAGES_MAX,
+} from '../../../../protocol/features/connections/bandwidth/machine.ts'
+import type {
+  BandwidthInput,
+  SendRequest,
+} from '../../../../protocol/features/connections/bandwidth/types.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../../protocol/features/connections/settings.ts'
 import { sendThrough } from './bottleneck.ts'
 
 type Message = Partial<SendRequest> & { readonly forOthers?: boolean }

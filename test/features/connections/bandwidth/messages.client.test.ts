@@ -3,7 +3,10 @@
 // lower bounds only.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { type ConnectionSettings, configure } from '../../../../client/features/connections/index.ts'
+import {
+  type ConnectionSettings,
+  configure,
+} from '../../../../client/features/connections/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { Bandwidth } from '../../../../protocol/features/connections/bandwidth/machine.ts'
 import { codeOf, openRoom } from '../../../support/clients/clients.ts'

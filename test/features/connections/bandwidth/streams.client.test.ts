@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../../../client/features/connections/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { codeOf, openClient, openRoom } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import type { Report } from '../../../support/clients/report.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -7,8 +7,8 @@ import type {
   OverlaySendOptions,
 } from '../../../../client/features/connections/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
-import type { TestBrowser } from '../../../support/pages/browser.ts'
 import type { Report } from '../../../support/clients/report.ts'
+import type { TestBrowser } from '../../../support/pages/browser.ts'
 
 declare global {
   var member: { readonly waypost: ReadyWaypost; readonly overlay: Overlay; readonly log: string[] }

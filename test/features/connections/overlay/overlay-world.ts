@@ -4,8 +4,14 @@
 // This does not use test/sim/simulator.ts, because there are no future events to queue. Messages
 // arrive instantly, and the machines that are due wake together once a second.
 
-import type { Placement, TopologyMessage } from '../../../../protocol/features/connections/frames.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
+import type {
+  Placement,
+  TopologyMessage,
+} from '../../../../protocol/features/connections/frames.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../../protocol/features/connections/settings.ts'
 import { Topology } from '../../../../protocol/features/connections/topology/machine.ts'
 import type {
   OverlayMember,

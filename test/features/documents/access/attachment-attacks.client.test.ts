@@ -3,20 +3,20 @@
 import { randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../../../cli/test-edge.ts'
-import { attachFile, remove } from '../../../../client/features/attachments/index.ts'
 import { type Attachment, attachments } from '../../../../client/attachments.ts'
+import { attachFile, remove } from '../../../../client/features/attachments/index.ts'
 import {
   openPrivateDocument,
   type PrivateDocument,
   type ReadyDocument,
 } from '../../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../../client/index.ts'
 import type { Access } from '../../../../client/features/server/index.ts'
+import type { ReadyWaypost } from '../../../../client/index.ts'
 import { CHUNK_BYTES } from '../../../../protocol/features/attachments/limits.ts'
-import { digestOf } from '../../attachments/helpers.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
+import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
+import { digestOf } from '../../attachments/helpers.ts'
 import { accessOf } from '../helpers.ts'
 
 const photo = new File([randomBytes(1.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })

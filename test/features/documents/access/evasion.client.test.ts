@@ -15,9 +15,9 @@ import type { ReadyWaypost } from '../../../../client/index.ts'
 import { replaceIdentity } from '../../../../client/users.ts'
 import { memberKeys } from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import { codeOf } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { CLOSED } from '../../../support/clients/tokens.ts'
 import { newUser, openUser, secretOf, type UserOptions } from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { accessOf, body, saved, shows, synced } from '../helpers.ts'
 
 let edge: LocalEdge

@@ -6,9 +6,9 @@ import { openPrivateDocument } from '../../../../client/features/documents/index
 import { createToken } from '../../../../client/features/server/index.ts'
 import type { GrantStatus } from '../../../../protocol/core/access/grant.ts'
 import { documentFrame } from '../../../../protocol/features/documents/frames.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { accessOf, rawSocket } from '../helpers.ts'
 
 let edge: LocalEdge

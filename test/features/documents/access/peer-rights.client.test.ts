@@ -12,16 +12,16 @@ import {
   type RoomDocument,
   type SharedDocument,
 } from '../../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../../client/index.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
+import type { ReadyWaypost } from '../../../../client/index.ts'
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { cheapenPasswords } from '../../../support/clients/cheap-passwords.ts'
 import { closeDiscarding, newRoom } from '../../../support/clients/clients.ts'
-import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { connect, type NodeOptions } from '../../../support/clients/node-client.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
+import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { body, shows, synced, text } from '../helpers.ts'
 
 cheapenPasswords()

@@ -70,10 +70,7 @@ it.each(['read', 'write', 'admin'] as const)(
     await team.advance(10 * SECOND)
     await type(ada, 'b')
     await next.expectText('ab')
-    expect([log.acl.epoch, log.acl.members.map((slot) => slot.role)]).toEqual([
-      1,
-      ['admin', role],
-    ])
+    expect([log.acl.epoch, log.acl.members.map((slot) => slot.role)]).toEqual([1, ['admin', role]])
 
     // Even with help from the edge, the old key opens no new keys, and a thief comes too late.
     const thief = await HostileClient.open(scene, await scene.openTab('thief'), oldKeys)

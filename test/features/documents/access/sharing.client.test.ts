@@ -14,9 +14,9 @@ import {
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { newUser, openUser, type UserOptions } from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { body, saved, shows, synced, text } from '../helpers.ts'
 
 let edge: LocalEdge

@@ -8,11 +8,14 @@ import { openPrivateDocument } from '../../../../client/features/documents/index
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { CATALOGUE_SALT, documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'
+import {
+  CATALOGUE_SALT,
+  documentId,
+} from '../../../../protocol/features/documents/crypto/document-id.ts'
 import { closeDiscarding } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { connect, type NodeOptions } from '../../../support/clients/node-client.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { body, rawSocket, saved, shows, text } from '../helpers.ts'
 
 let edge: LocalEdge

@@ -4,7 +4,10 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
-import { addUploadPart, type LogClient } from '../../../../durable-objects/features/documents/log-client.ts'
+import {
+  addUploadPart,
+  type LogClient,
+} from '../../../../durable-objects/features/documents/log-client.ts'
 
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc')

@@ -2,10 +2,10 @@
 // to the edge.
 import type { Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../../../support/pages/browser.ts'
 import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
 import { pageScript } from '../../../support/pages/page-script.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import type { open } from './page.ts'
 
 type Screen = ReturnType<Awaited<ReturnType<typeof open>>>
@@ -24,7 +24,10 @@ class Tab {
   }
 
   async load(): Promise<this> {
-    const script = await pageScript('app', "export * from './test/features/documents/editors/page.ts'")
+    const script = await pageScript(
+      'app',
+      "export * from './test/features/documents/editors/page.ts'",
+    )
     await this.page.evaluate(
       `${script};app.open('${this.line.url}', '${this.name}').then((f) => { look = f })`,
     )

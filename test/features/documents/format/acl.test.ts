@@ -252,10 +252,7 @@ describe('replacing a key', () => {
   })
 
   it('does not hide a member from an admin who knows only its first key', () => {
-    const acl = team()
-      .append(WRITER, replace(4))
-      .append(4, replace(5))
-      .append(READER, replace(6))
+    const acl = team().append(WRITER, replace(4)).append(4, replace(5)).append(READER, replace(6))
     acl.append(ADMIN, add(WRITER, 'read'))
     const followed = [ADMIN, WRITER, READER, 99].map((member) =>
       numbers(acl.findWithSuccessors(idOf(member))),
@@ -320,9 +317,7 @@ describe('edits and checkpoints', () => {
   it('an entry counts only at a version that exists and includes its signer', () => {
     const acl = team().rotate(WRITER)
     const versions = (slot: number) =>
-      [0, 1, 2, 3, 4, 5, 6].filter((at) =>
-        acl.isContentByWriter(acl.entry(slot, ['edit'], at)),
-      )
+      [0, 1, 2, 3, 4, 5, 6].filter((at) => acl.isContentByWriter(acl.entry(slot, ['edit'], at)))
     expect(versions(WRITER)).toEqual([2, 3, 4])
     expect(versions(ADMIN)).toEqual([1, 2, 3, 4, 5])
   })

@@ -7,7 +7,10 @@ import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'
 import { EpochKeys, openEpochs } from '../../../../protocol/features/documents/crypto/keys.ts'
-import { memberKeys, memberRecord } from '../../../../protocol/features/documents/crypto/member-keys.ts'
+import {
+  memberKeys,
+  memberRecord,
+} from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import { passwordSeed } from '../../../../protocol/features/documents/crypto/password.ts'
 import { ZERO_HASH } from '../../../../protocol/features/documents/entry.ts'
 import { oneRoundKey, oneRoundPlatform } from '../../../core/crypto/one-round.ts'

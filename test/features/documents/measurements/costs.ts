@@ -16,9 +16,9 @@ import {
   type PrivateDocument,
 } from '../../../../client/features/documents/index.ts'
 import { createToken } from '../../../../client/features/server/index.ts'
+import { connect } from '../../../support/clients/relay-client.ts'
 import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 import { installClock, jump } from '../../../support/time/jumping-clock.ts'
-import { connect } from '../../../support/clients/relay-client.ts'
 
 const TOKEN_SECRET = 'a secret for measuring costs that no deployment has'
 const TYPING_SECONDS = 60

@@ -9,11 +9,11 @@ import { openPrivateDocument } from '../../../../client/features/documents/index
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import { isCheckpointDue } from '../../../../protocol/features/documents/compaction.ts'
 import { HOUR, MINUTE, SECOND, startTeam } from '../../../sim/clients/team.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
-import type { LongRun } from '../../../support/long-run.ts'
 import { connect } from '../../../support/clients/relay-client.ts'
-import { BURST_MS, loadTrace, type } from './editing-trace.ts'
+import type { LongRun } from '../../../support/long-run.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { downloadByUrl } from '../reader/main.ts'
+import { BURST_MS, loadTrace, type } from './editing-trace.ts'
 
 const OPENINGS = 11
 

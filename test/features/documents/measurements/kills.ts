@@ -12,14 +12,14 @@ import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { BrowserContext, Page } from 'playwright-core'
 import { openDocument } from '../../../../client/features/documents/index.ts'
-import { TestBrowser } from '../../../support/pages/browser.ts'
 import { cheapNodeIdsBundled } from '../../../support/clients/cheap-node-ids.ts'
-import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
-import type { LongRun } from '../../../support/long-run.ts'
-import { servePage } from '../../../support/pages/page-server.ts'
 import { connect } from '../../../support/clients/relay-client.ts'
+import type { LongRun } from '../../../support/long-run.ts'
+import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { servePage } from '../../../support/pages/page-server.ts'
 import { seeded } from '../../../support/seeded-random.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import type { Claim, Typing } from './kills-worker.ts'
 
 const PASSWORD = 'correct horse'
@@ -164,7 +164,9 @@ export const kills: LongRun = {
       each.close(),
     )
     const { url: pageUrl } = stack.use(
-      await servePage('test/features/documents/measurements/kills-worker.ts', [cheapNodeIdsBundled]),
+      await servePage('test/features/documents/measurements/kills-worker.ts', [
+        cheapNodeIdsBundled,
+      ]),
     )
     const faults: string[] = []
     const counts = {

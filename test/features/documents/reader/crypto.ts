@@ -1,4 +1,5 @@
-// Derives the keys of a document, following the section "Keys" of protocol/features/documents/README.md.
+// Derives the keys of a document, following the section "Keys" of
+// protocol/features/documents/README.md.
 
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto'
 import { gcm } from '@noble/ciphers/aes.js'

@@ -1,6 +1,6 @@
 // An independent program that reads shared documents. It was written from
-// protocol/features/documents/README.md and the page on admission, and imports no Waypost code. It prints a
-// summary and the Y.Text named `body` as JSON.
+// protocol/features/documents/README.md and the page on admission, and imports no Waypost code. It
+// prints a summary and the Y.Text named `body` as JSON.
 //
 //   node main.ts EDGE ROOM PASSWORD
 //   node main.ts EDGE LINK             joins as a new member, which uses up the link
@@ -9,7 +9,7 @@ import { randomBytes } from 'node:crypto'
 import * as Y from 'yjs'
 import { derive, documentId, join, memberOf, passwordSeed, sha256, uint } from './crypto.ts'
 import { NETWORK, openSocket } from './socket.ts'
-import { KIND, Acl, verifiedUpdates } from './verify.ts'
+import { Acl, KIND, verifiedUpdates } from './verify.ts'
 
 export async function downloadByPassword(edge: string, room: string, password: string) {
   const seed = passwordSeed(NETWORK, room, password)

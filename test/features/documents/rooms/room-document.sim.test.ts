@@ -7,7 +7,10 @@ import type { RoomDocument } from '../../../../client/features/documents/index.t
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import { documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'
-import { memberKeys, memberRecord } from '../../../../protocol/features/documents/crypto/member-keys.ts'
+import {
+  memberKeys,
+  memberRecord,
+} from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import type { GroupRole } from '../../../../protocol/features/documents/entry.ts'
 import { parseDocumentFrame, parsePage } from '../../../../protocol/features/documents/frames.ts'
 import { GROUP_ROLES, type RoomKey } from '../../../../protocol/features/documents/room-key.ts'

@@ -14,8 +14,8 @@ import type { MemberKeys } from '../../../../protocol/features/documents/crypto/
 import type { LogEntry } from '../../../../protocol/features/documents/entry.ts'
 import { documentFrame } from '../../../../protocol/features/documents/frames.ts'
 import { CHUNK_BYTES } from '../../../../protocol/features/documents/limits.ts'
-import { type Device, errorCode, MINUTE, SECOND, type Tab } from '../../../sim/clients/team.ts'
 import { directPathDisturbed, resetPeerConnections } from '../../../sim/clients/platform/webrtc.ts'
+import { type Device, errorCode, MINUTE, SECOND, type Tab } from '../../../sim/clients/team.ts'
 import { Random } from '../../../sim/random.ts'
 import { HostileClient } from '../hostile-client.ts'
 import {

@@ -3,8 +3,8 @@
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../../support/pages/browser.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { pageScript } from '../../../support/pages/page-script.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 const APP = `import { connect } from './test/support/clients/connect.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'

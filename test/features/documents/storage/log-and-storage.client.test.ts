@@ -22,8 +22,8 @@ import { documentFrame } from '../../../../protocol/features/documents/frames.ts
 import { LIVE_BYTES_MAX } from '../../../../protocol/features/documents/limits.ts'
 import { cheapenPasswords } from '../../../support/clients/cheap-passwords.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { CLOSED, withAccess, withAccessFor } from '../../../support/clients/tokens.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { accessOf, body, rawSocket, saved, shows, synced, text } from '../helpers.ts'
 
 cheapenPasswords()

@@ -2,7 +2,10 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { Attachment } from '../../../../client/attachments.ts'
-import { CHUNK_BYTES, QUEUED_FILE_BYTES_MAX } from '../../../../protocol/features/attachments/limits.ts'
+import {
+  CHUNK_BYTES,
+  QUEUED_FILE_BYTES_MAX,
+} from '../../../../protocol/features/attachments/limits.ts'
 import { type DocumentCopy, openCopy, openDraft } from '../../../sim/clients/document-copy.ts'
 import { FakeResponse } from '../../../sim/clients/platform/http.ts'
 import {

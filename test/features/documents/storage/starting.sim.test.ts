@@ -5,8 +5,8 @@ import { beforeEach, expect, it } from 'vitest'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
 import { openCopy } from '../../../sim/clients/document-copy.ts'
 import { FakeResponse } from '../../../sim/clients/platform/http.ts'
-import { errorCode, MINUTE, SECOND, startTeam, type Team } from '../../../sim/clients/team.ts'
 import { ServerSocket } from '../../../sim/clients/platform/workerd.ts'
+import { errorCode, MINUTE, SECOND, startTeam, type Team } from '../../../sim/clients/team.ts'
 
 let team: Team
 beforeEach(async () => {

@@ -1,7 +1,10 @@
 // Edits that are on their way while a document opens or closes, a tab dies, or the disk is full.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import type { DocumentOptions, SharedDocument } from '../../../../client/features/documents/index.ts'
+import type {
+  DocumentOptions,
+  SharedDocument,
+} from '../../../../client/features/documents/index.ts'
 import type { Waypost } from '../../../../client/index.ts'
 import {
   errorCode,

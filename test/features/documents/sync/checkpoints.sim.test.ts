@@ -6,8 +6,16 @@ import * as Y from 'yjs'
 import { encode, u64 } from '../../../../protocol/core/base/codec.ts'
 import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import { RESTORE_WINDOW_MS } from '../../../../protocol/features/documents/compaction.ts'
-import { encodedSize, KEY_ENVELOPE_BYTES, parseLogEntry } from '../../../../protocol/features/documents/entry.ts'
-import { documentFrame, parseDocumentFrame, parsePage } from '../../../../protocol/features/documents/frames.ts'
+import {
+  encodedSize,
+  KEY_ENVELOPE_BYTES,
+  parseLogEntry,
+} from '../../../../protocol/features/documents/entry.ts'
+import {
+  documentFrame,
+  parseDocumentFrame,
+  parsePage,
+} from '../../../../protocol/features/documents/frames.ts'
 import { REMOVAL_PAUSE_MS } from '../../../../protocol/features/documents/limits.ts'
 import { type DocumentCopy, openCopy } from '../../../sim/clients/document-copy.ts'
 import { DAY, errorCode, MINUTE, SECOND } from '../../../sim/clients/team.ts'

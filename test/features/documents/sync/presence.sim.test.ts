@@ -6,7 +6,11 @@ import type { Access } from '../../../../protocol/core/access/access.ts'
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { encode } from '../../../../protocol/core/base/codec.ts'
 import { presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'
-import { documentFrame, encodeSender, RELAYED_PRESENCE } from '../../../../protocol/features/documents/frames.ts'
+import {
+  documentFrame,
+  encodeSender,
+  RELAYED_PRESENCE,
+} from '../../../../protocol/features/documents/frames.ts'
 import { FakeResponse } from '../../../sim/clients/platform/http.ts'
 import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../../../sim/clients/team.ts'
 import { HostileClient } from '../hostile-client.ts'

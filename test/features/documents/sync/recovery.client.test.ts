@@ -7,9 +7,9 @@ import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts
 import { listDocuments, openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { DOCUMENT_RETRY_MS } from '../../../../protocol/features/documents/limits.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
+import { CLOSED, TokenEndpoint, withAccess } from '../../../support/clients/tokens.ts'
 import { failImportsOf } from '../../../support/failing-import.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
-import { CLOSED, TokenEndpoint, withAccess } from '../../../support/clients/tokens.ts'
 import { synced } from '../helpers.ts'
 
 let edge: LocalEdge

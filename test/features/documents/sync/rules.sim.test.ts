@@ -7,8 +7,15 @@ import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { openEpochs, presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'
 import { KEY_ENVELOPE_BYTES, type LogEntry } from '../../../../protocol/features/documents/entry.ts'
-import { documentFrame, parseDocumentFrame, parsePage } from '../../../../protocol/features/documents/frames.ts'
-import { REMOVAL_PAUSE_MS, UNDELETE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
+import {
+  documentFrame,
+  parseDocumentFrame,
+  parsePage,
+} from '../../../../protocol/features/documents/frames.ts'
+import {
+  REMOVAL_PAUSE_MS,
+  UNDELETE_PERIOD_MS,
+} from '../../../../protocol/features/documents/limits.ts'
 import { openCopy } from '../../../sim/clients/document-copy.ts'
 import { currentRealm } from '../../../sim/clients/platform/realm.ts'
 import { DAY, MINUTE, SECOND, type Team } from '../../../sim/clients/team.ts'

@@ -3,7 +3,10 @@
 import { describe, expect, it } from 'vitest'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
-import { APPEND_DELAY_MS, type WaitingEdit } from '../../../../protocol/features/documents/append-schedule.ts'
+import {
+  APPEND_DELAY_MS,
+  type WaitingEdit,
+} from '../../../../protocol/features/documents/append-schedule.ts'
 import { type LogEntry, ZERO_HASH } from '../../../../protocol/features/documents/entry.ts'
 import {
   DENIALS,
@@ -13,7 +16,10 @@ import {
   parseDocumentFrame,
   parseRead,
 } from '../../../../protocol/features/documents/frames.ts'
-import { CHECKPOINT_RETRY_MS, DOCUMENT_RETRY_MS } from '../../../../protocol/features/documents/limits.ts'
+import {
+  CHECKPOINT_RETRY_MS,
+  DOCUMENT_RETRY_MS,
+} from '../../../../protocol/features/documents/limits.ts'
 import { SyncMachine } from '../../../../protocol/features/documents/sync-machine.ts'
 import type {
   Job,

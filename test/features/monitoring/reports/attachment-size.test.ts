@@ -5,14 +5,6 @@ import { expect, it } from 'vitest'
 import { USER_BYTES_MAX } from '../../../../protocol/core/access/access.ts'
 import { REGIONS } from '../../../../protocol/core/edge/regions.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { ORIGIN_BYTES } from '../../../../protocol/rooms/origin.ts'
-import {
-  CREDENTIALS_BYTES_MAX,
-  METADATA_BYTES_MAX,
-  NOTE_LENGTH_MAX,
-  SAVED_TAIL_BYTES_MAX,
-} from '../../../../protocol/rooms/server/limits.ts'
-import { newMember, packMember } from '../../../../protocol/rooms/server/member.ts'
 import { REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
 import {
   CONSENSUS_COUNTS,
@@ -22,6 +14,14 @@ import {
 import { REPORT_LINKS_MAX } from '../../../../protocol/features/monitoring/limits.ts'
 import { encodeNote } from '../../../../protocol/features/monitoring/member-reports.ts'
 import { RoomMonitor } from '../../../../protocol/features/monitoring/room-monitor.ts'
+import { ORIGIN_BYTES } from '../../../../protocol/rooms/origin.ts'
+import {
+  CREDENTIALS_BYTES_MAX,
+  METADATA_BYTES_MAX,
+  NOTE_LENGTH_MAX,
+  SAVED_TAIL_BYTES_MAX,
+} from '../../../../protocol/rooms/server/limits.ts'
+import { newMember, packMember } from '../../../../protocol/rooms/server/member.ts'
 import { idOf } from '../summaries.ts'
 
 /** The platform throws if an attachment is larger. */

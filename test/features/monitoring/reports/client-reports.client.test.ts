@@ -5,8 +5,8 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { getClient } from '../../../../client/core/client.ts'
 import { startReports } from '../../../../client/features/monitoring/index.ts'
 import { codeOf, openClient, openRoom } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { reportOf } from '../../../support/clients/report.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 const EVERY_MS = 1_000
 

@@ -1,7 +1,10 @@
 // The Worker's side of monitoring, with a stub in place of the metrics service.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { countExchange, FLUSH_AFTER_MS } from '../../../../workers/features/monitoring/isolate-report.ts'
+import {
+  countExchange,
+  FLUSH_AFTER_MS,
+} from '../../../../workers/features/monitoring/isolate-report.ts'
 import { ALERT_URL } from '../../../../workers/features/monitoring/operations.ts'
 
 it('sends a report whose timer is late, even if another request arrives meanwhile', async () => {

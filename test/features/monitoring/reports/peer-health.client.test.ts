@@ -12,17 +12,17 @@ import {
 import { json } from 'node:stream/consumers'
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { type Endpoint, getFeatureHost } from '../../../../client/core/index.ts'
 import { openAgreement } from '../../../../client/experimental/agreement/index.ts'
 import { openCompute } from '../../../../client/experimental/compute/index.ts'
 import { configure, joinOverlay } from '../../../../client/features/connections/index.ts'
-import { type Endpoint, getFeatureHost } from '../../../../client/core/index.ts'
 import { openTopic } from '../../../../client/features/topics/index.ts'
 import { reportLinks } from '../../../../client/features/topics/telemetry.ts'
 import type { NetworkHealth, QueueStats } from '../../../../protocol/features/monitoring/health.ts'
 import type { findPeer, Topology } from '../../../../protocol/features/monitoring/topology.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { connect } from '../../../support/clients/node-client.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 interface Span {
   readonly traceId: string
@@ -131,7 +131,8 @@ it('traces a topic message and a task from one end to the other', async () => {
   expect(message.parent).toMatchObject({ name: 'send topic message' })
   expect(sizeOf(message.child)).toBeGreaterThan(2_000)
 
-  const worker = () => new Worker(new URL('../../../experimental/compute/tasks.ts', import.meta.url), { execArgv: [] })
+  const worker = () =>
+    new Worker(new URL('../../../experimental/compute/tasks.ts', import.meta.url), { execArgv: [] })
   await openCompute(other, { worker, workers: 1 })
   const compute = await openCompute(room)
   await compute.map([3], 'echo', { copies: 1 })

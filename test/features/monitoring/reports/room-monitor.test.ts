@@ -6,7 +6,10 @@ import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import type { ReportedLink } from '../../../../protocol/features/monitoring/client-report.ts'
 import { NORMAL } from '../../../../protocol/features/monitoring/condition.ts'
 import { computeClientQueues } from '../../../../protocol/features/monitoring/health.ts'
-import { type RoomDetail, toLinkFields } from '../../../../protocol/features/monitoring/room-detail.ts'
+import {
+  type RoomDetail,
+  toLinkFields,
+} from '../../../../protocol/features/monitoring/room-detail.ts'
 import {
   LISTED_MEMBERS_MAX,
   type MonitoredMember,

@@ -3,7 +3,13 @@
 import { describe, expect, it } from 'vitest'
 import { READS_REPORTED_AFTER_MS, ShardMonitor } from '../../../../protocol/dht/shard/monitor.ts'
 import type { ShardAnswer, ShardRequest } from '../../../../protocol/dht/types.ts'
-import { headOf, keyOf, peerOf, providedOf, valueRecord } from '../../../dht/records/sample-records.ts'
+import {
+  headOf,
+  keyOf,
+  peerOf,
+  providedOf,
+  valueRecord,
+} from '../../../dht/records/sample-records.ts'
 
 const EVERY_MS = 60_000
 const PLACE = { network: 'n', region: '', prefix: '0101' } as const

@@ -3,15 +3,15 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
-import { BAN_WEIGHT_MIN } from '../../../../protocol/features/admin/blacklist/limits.ts'
-import { OFFENCE_WEIGHTS } from '../../../../protocol/features/admin/blacklist/offences.ts'
 import { SHARD_CALL_REQUESTS_MAX } from '../../../../protocol/dht/shard/machine.ts'
 import { READS_REPORTED_AFTER_MS } from '../../../../protocol/dht/shard/monitor.ts'
-import { findListing } from '../../admin/blacklist/listings.edge.ts'
-import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { BAN_WEIGHT_MIN } from '../../../../protocol/features/admin/blacklist/limits.ts'
+import { OFFENCE_WEIGHTS } from '../../../../protocol/features/admin/blacklist/offences.ts'
 import { newPeer, putValue, randomBytes } from '../../../dht/edge/http.edge.ts'
-import { keyOf, peerOf, signedOf, valueRecord } from '../../../dht/records/sample-records.ts'
 import { askShard, shardObject } from '../../../dht/edge/shard-objects.edge.ts'
+import { keyOf, peerOf, signedOf, valueRecord } from '../../../dht/records/sample-records.ts'
+import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { findListing } from '../../admin/blacklist/listings.edge.ts'
 import { metricsObject, service } from '../network.edge.ts'
 
 const health = async (network: string) => (await service.status(network)).health

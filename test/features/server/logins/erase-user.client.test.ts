@@ -2,19 +2,28 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { listDocuments, openPrivateDocument } from '../../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../../client/index.ts'
 import { createBackend, createToken } from '../../../../client/features/server/index.ts'
+import type { ReadyWaypost } from '../../../../client/index.ts'
 import { listDevices, replaceIdentity } from '../../../../client/users.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { reportOf } from '../../../support/clients/report.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
-import { closeErrorOf, deviceDirectory, newUser, openUser, secretOf } from '../../../support/clients/users.ts'
+import {
+  closeErrorOf,
+  deviceDirectory,
+  newUser,
+  openUser,
+  secretOf,
+} from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { TOKEN_SECRET }, entry: 'test/features/server/logins/erase-user.edge.ts' })
+  edge = await LocalEdge.start({
+    vars: { TOKEN_SECRET },
+    entry: 'test/features/server/logins/erase-user.edge.ts',
+  })
 }, 90_000)
 afterAll(() => edge.stop())
 

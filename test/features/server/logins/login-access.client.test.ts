@@ -4,13 +4,13 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../../client/core/client.ts'
 import { openDocument } from '../../../../client/features/documents/index.ts'
-import type { LoggedInWaypost, ReadyWaypost } from '../../../../client/index.ts'
 import type { LoginAccess } from '../../../../client/features/server/index.ts'
+import type { LoggedInWaypost, ReadyWaypost } from '../../../../client/index.ts'
 import type { Topology } from '../../../../protocol/features/monitoring/topology.ts'
 import { codeOf } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

@@ -1,8 +1,12 @@
 // An application with logins, whose only route for Waypost is the login handler.
 
 import { onTestFinished } from 'vitest'
+import {
+  type Backend,
+  createBackend,
+  type LoginAccess,
+} from '../../../../client/features/server/index.ts'
 import type { ReadyWaypost, Waypost } from '../../../../client/index.ts'
-import { type Backend, createBackend, type LoginAccess } from '../../../../client/features/server/index.ts'
 import type { LoginGrant, LoginRequest } from '../../../../protocol/core/access/login.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { openClient } from '../../../support/clients/clients.ts'

@@ -6,18 +6,22 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import type { TestEdge } from '../../../../cli/test-edge.ts'
 import { attachments } from '../../../../client/attachments.ts'
 import { openDht } from '../../../../client/dht.ts'
-import { listDocuments, openDocument, openPrivateDocument } from '../../../../client/features/documents/index.ts'
-import type { ClientOptions, ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
+import {
+  listDocuments,
+  openDocument,
+  openPrivateDocument,
+} from '../../../../client/features/documents/index.ts'
 import { type Access, createBackend } from '../../../../client/features/server/index.ts'
 import { openTopic } from '../../../../client/features/topics/index.ts'
+import type { ClientOptions, ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { findUser } from '../../../../client/users.ts'
 import { closeDiscarding, codeOf, openClient } from '../../../support/clients/clients.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 import { createTestClient } from '../../../support/clients/connect.ts'
-import { waitOutMidnight } from '../../../support/time/midnight.ts'
-import { SAMPLES } from '../../../support/samples.ts'
 import { withAccess } from '../../../support/clients/tokens.ts'
 import { deviceDirectory } from '../../../support/clients/users.ts'
+import { SAMPLES } from '../../../support/samples.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
+import { waitOutMidnight } from '../../../support/time/midnight.ts'
 import { SECRETS } from './login-app.ts'
 
 interface App {

@@ -3,9 +3,9 @@
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { createBackend } from '../../../../client/features/server/index.ts'
 import { newRoom } from '../../../support/clients/clients.ts'
-import { freePort, LocalEdge } from '../../../support/servers/local-edge.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { newUser } from '../../../support/clients/users.ts'
+import { freePort, LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

@@ -3,12 +3,14 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { moveDocuments } from '../../../../client/document-mover.ts'
-import { openPrivateDocument, undeleteDocument } from '../../../../client/features/documents/index.ts'
-import type { ReadyWaypost } from '../../../../client/index.ts'
+import {
+  openPrivateDocument,
+  undeleteDocument,
+} from '../../../../client/features/documents/index.ts'
 import { createToken } from '../../../../client/features/server/index.ts'
 import { runReplacement } from '../../../../client/features/users/api.ts'
-
 import { getUsers } from '../../../../client/features/users/index.ts'
+import type { ReadyWaypost } from '../../../../client/index.ts'
 import {
   listDevices,
   removeDevice,
@@ -17,10 +19,10 @@ import {
 } from '../../../../client/users.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { reportOf } from '../../../support/clients/report.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

@@ -3,11 +3,11 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../../support/pages/browser.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
-import { reactPageScript } from '../../../support/pages/page-script.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { newUser } from '../../../support/clients/users.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { reactPageScript } from '../../../support/pages/page-script.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

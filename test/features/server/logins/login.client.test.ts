@@ -5,8 +5,8 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { getClient } from '../../../../client/core/client.ts'
 import type { Storage } from '../../../../client/core/identity/storage.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
-import type { LoggedInWaypost } from '../../../../client/index.ts'
 import { getUsers } from '../../../../client/features/users/index.ts'
+import type { LoggedInWaypost } from '../../../../client/index.ts'
 import {
   listDevices,
   removeDevice,
@@ -15,11 +15,11 @@ import {
 } from '../../../../client/users.ts'
 import { codeOf } from '../../../support/clients/clients.ts'
 import { connect } from '../../../support/clients/connect.ts'
-import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { connect as connectNode } from '../../../support/clients/node-client.ts'
 import { reportOf } from '../../../support/clients/report.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

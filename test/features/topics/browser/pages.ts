@@ -1,8 +1,8 @@
 // Runs subscribers in Chromium pages, which exchange messages while the edge is killed.
 
 import type { Page } from 'playwright-core'
-import type { ReadyWaypost } from '../../../../client/index.ts'
 import type { Topic, TopicMessageInfo } from '../../../../client/features/topics/index.ts'
+import type { ReadyWaypost } from '../../../../client/index.ts'
 
 declare global {
   var subscriber: {

@@ -3,7 +3,11 @@
 import { expect, it } from 'vitest'
 import { idFrames, type TopicFrame } from '../../../../protocol/features/topics/frames.ts'
 import { REPAIR_MS } from '../../../../protocol/features/topics/gossip/continuity.ts'
-import { AGE_MAX_MS, GOSSIP_DEFAULTS, MESH_RATE } from '../../../../protocol/features/topics/gossip/limits.ts'
+import {
+  AGE_MAX_MS,
+  GOSSIP_DEFAULTS,
+  MESH_RATE,
+} from '../../../../protocol/features/topics/gossip/limits.ts'
 import { Gossip } from '../../../../protocol/features/topics/gossip/machine.ts'
 import {
   type GossipEffect,

@@ -9,7 +9,11 @@ import { Publisher } from '../../../../client/features/topics/publisher.ts'
 import { PUBLIC } from '../../../../protocol/features/topics/crypto/password.ts'
 import { TopicSignatures } from '../../../../protocol/features/topics/crypto/signatures.ts'
 import type { GossipInput } from '../../../../protocol/features/topics/gossip/types.ts'
-import { messageTimeMs, readOriginalId, readPreviousId } from '../../../../protocol/features/topics/message.ts'
+import {
+  messageTimeMs,
+  readOriginalId,
+  readPreviousId,
+} from '../../../../protocol/features/topics/message.ts'
 import { START_TIME_MS } from '../../../sim/simulator.ts'
 
 const suite = await openSuite()

@@ -11,7 +11,11 @@ import { nativeHash, nativeSignatures } from '../../../../protocol/core/crypto/w
 import { identityFromSeed } from '../../../../protocol/core/identity/keys.ts'
 import { relayKeys } from '../../../../protocol/features/topics/crypto/relay-keys.ts'
 import { TopicSignatures } from '../../../../protocol/features/topics/crypto/signatures.ts'
-import { decodeFrames, encodeFrames, type TopicFrame } from '../../../../protocol/features/topics/frames.ts'
+import {
+  decodeFrames,
+  encodeFrames,
+  type TopicFrame,
+} from '../../../../protocol/features/topics/frames.ts'
 import {
   messageHeader,
   messageTimeMs,

@@ -311,9 +311,6 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
   }
 
   for (const { machine } of topic.relays.objects.values()) {
-    expectReleased(machine, [
-      '#queue',
-      { '#calls': ['#pendingReliableCalls', '#lossNotices'] },
-    ])
+    expectReleased(machine, ['#queue', { '#calls': ['#pendingReliableCalls', '#lossNotices'] }])
   }
 })

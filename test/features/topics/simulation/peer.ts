@@ -1,18 +1,20 @@
 // One simulated subscriber. It runs the real gossip and topology machines over a home connection
 // with a send queue.
 
-import { type ConnectionSettings, DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
+import {
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from '../../../../protocol/core/reconnecting-socket/limits.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../../protocol/features/connections/settings.ts'
 import { Topology } from '../../../../protocol/features/connections/topology/machine.ts'
 import type {
   OverlayMember,
   TopologyEffect,
   TopologyInput,
 } from '../../../../protocol/features/connections/topology/types.ts'
-import {
-  RECONNECT_BASE_MS,
-  RECONNECT_MAX_MS,
-} from '../../../../protocol/core/reconnecting-socket/limits.ts'
-import { toGridCell } from '../../../../protocol/rooms/origin.ts'
 import type { TopicFrame } from '../../../../protocol/features/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../../../protocol/features/topics/gossip/limits.ts'
 import { Gossip } from '../../../../protocol/features/topics/gossip/machine.ts'
@@ -27,6 +29,7 @@ import {
   TOPIC_MESSAGE_ID_BYTES,
   type TopicMessage,
 } from '../../../../protocol/features/topics/message.ts'
+import { toGridCell } from '../../../../protocol/rooms/origin.ts'
 import { oneWayMs, type Position } from '../../../sim/latency.ts'
 import { isForged, type ToyOptions, toyCertificate, toyMessage, toyPeer } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'

@@ -11,7 +11,11 @@ import {
   WRITE_MS,
 } from '../../../../protocol/features/topics/relay/limits.ts'
 import { Relay } from '../../../../protocol/features/topics/relay/machine.ts'
-import type { Redirect, StoredTree, Tally } from '../../../../protocol/features/topics/relay/tree.ts'
+import type {
+  Redirect,
+  StoredTree,
+  Tally,
+} from '../../../../protocol/features/topics/relay/tree.ts'
 import type {
   RelayAttachment,
   RelayEffect,

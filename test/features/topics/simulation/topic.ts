@@ -1,7 +1,10 @@
 // A simulated topic: its subscribers, their groups, and a record of when each message reached each
 // subscriber.
 
-import { type ConnectionSettings, DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
+import {
+  type ConnectionSettings,
+  DEFAULTS,
+} from '../../../../protocol/features/connections/settings.ts'
 import type { OverlayMember } from '../../../../protocol/features/connections/topology/types.ts'
 import type { GossipEffect } from '../../../../protocol/features/topics/gossip/types.ts'
 import { groupCount } from '../../../../protocol/features/topics/limits.ts'

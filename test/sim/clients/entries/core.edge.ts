@@ -3,9 +3,9 @@
 
 import { SignalingRoom } from '../../../../durable-objects/rooms/signaling-room.ts'
 import { bootstrapRoute } from '../../../../workers/bootstrap/bootstrap.ts'
+import { settings } from '../../../../workers/core/settings.ts'
 import { roomRoutes } from '../../../../workers/rooms/rooms.ts'
 import { checkRoute } from '../../../../workers/routing/validation.ts'
-import { settings } from '../../../../workers/core/settings.ts'
 import { bareWorker } from '../platform/bare-worker.ts'
 
 export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }

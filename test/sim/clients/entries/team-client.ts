@@ -3,7 +3,6 @@
 // types.
 
 export * as Y from 'yjs'
-export { downloadWhenAvailable } from '../../../../client/features/attachments/index.ts'
 export { attachments } from '../../../../client/attachments.ts'
 export { getClient } from '../../../../client/core/client.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
@@ -11,6 +10,7 @@ export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { BlockFetcher } from '../../../../client/dht/content/block-fetcher.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
+export { downloadWhenAvailable } from '../../../../client/features/attachments/index.ts'
 export {
   deriveMemberAccess,
   deriveMemberKeys,
@@ -30,11 +30,11 @@ export {
 } from '../../../../client/features/documents/index.ts'
 export { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 export { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
-export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
-export { openMail } from '../../../../client/mail.ts'
 export { openTopic } from '../../../../client/features/topics/index.ts'
 export { runReplacement } from '../../../../client/features/users/api.ts'
 export { getUsers } from '../../../../client/features/users/index.ts'
+export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
+export { openMail } from '../../../../client/mail.ts'
 export {
   acceptKey,
   createRecoveryPhrase,

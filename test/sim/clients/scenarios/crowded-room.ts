@@ -19,9 +19,9 @@ import { compileProduct } from '../platform/bundle.ts'
 import { Page } from '../platform/network.ts'
 import { PLATFORM, toyCrypto } from '../platform/platform.ts'
 import type { Stage } from '../platform/realm.ts'
+import { Edge } from '../platform/workerd.ts'
 import type { Product } from '../schedule.ts'
 import { CORE_ENTRIES } from '../schedules.ts'
-import { Edge } from '../platform/workerd.ts'
 
 const UPLINK_BYTES_PER_SECOND = 625_000
 const FILL_MS = 10_000

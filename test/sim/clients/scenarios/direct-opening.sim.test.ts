@@ -3,7 +3,11 @@
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { SPARE_CONNECTION_MS } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import { LinkScene } from '../link-scene.ts'
-import { createdPeerConnections, type FakePeerConnection, openPeerConnections } from '../platform/webrtc.ts'
+import {
+  createdPeerConnections,
+  type FakePeerConnection,
+  openPeerConnections,
+} from '../platform/webrtc.ts'
 
 let newScene: () => LinkScene
 let scene: LinkScene

@@ -8,9 +8,9 @@ import { compileProduct } from '../platform/bundle.ts'
 import { Page } from '../platform/network.ts'
 import { PLATFORM, toyCrypto } from '../platform/platform.ts'
 import type { Stage } from '../platform/realm.ts'
+import { Edge } from '../platform/workerd.ts'
 import type { Product } from '../schedule.ts'
 import { CORE_ENTRIES } from '../schedules.ts'
-import { Edge } from '../platform/workerd.ts'
 
 interface Client {
   readonly page: Page

@@ -3,6 +3,10 @@
 // design.
 
 import { routePath } from 'hono/route'
+import { DEFAULT_NETWORK, roomObjectName } from '../../../../protocol/core/base/names.ts'
+import { KIB } from '../../../../protocol/core/base/units.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import {
   BlacklistCache,
   type BlacklistCopy,
@@ -15,16 +19,12 @@ import {
   SHORT_COPY_AGE_MS,
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import { OFFENCES, toOffence } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import { DEFAULT_NETWORK, roomObjectName } from '../../../../protocol/core/base/names.ts'
-import { KIB } from '../../../../protocol/core/base/units.ts'
-import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
-import { compatUserPeer } from '../../../routing/route-access.ts'
 import { addAuditDetails } from '../../../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/metrics/log.ts'
 import { isUpgrade, type RequestRefusal, refuse } from '../../../core/refusal.ts'
 import * as s from '../../../core/schema.ts'
+import { compatUserPeer } from '../../../routing/route-access.ts'
 import { getBody } from '../../../routing/validation.ts'
 
 // ---- enforcement --------------------------------------------------------------------------------
@@ -45,10 +45,7 @@ const copies = new BlacklistCache()
 export const blacklistService = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
 /** Resolves to a refusal if the peer is banned. */
-async function checkBan(
-  c: EdgeContext,
-  peer: Uint8Array,
-): Promise<RequestRefusal | undefined> {
+async function checkBan(c: EdgeContext, peer: Uint8Array): Promise<RequestRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
 
@@ -153,11 +150,7 @@ async function refreshList(c: EdgeContext, network: string): Promise<void> {
  * Makes the peer's rooms fetch the blacklist immediately. If we do not know about a room, or the
  * room does not respond, it fetches the blacklist when it handles a later message.
  */
-async function notifyRooms(
-  c: EdgeContext,
-  network: string,
-  peer: Uint8Array,
-): Promise<void> {
+async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
   const findRooms = ({ roomsOf }: EdgeFeature) =>
     roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))
   const roomsByFeature = await Promise.all(c.get('features').map(findRooms))

@@ -2,8 +2,11 @@
 // edge still accepts all clients, because some clients know no other edge, and mailboxes stay open
 // on every edge.
 
-import { DRAIN_CACHE_MS, type DrainService } from '../../../../protocol/features/admin/drain/service.ts'
 import { serviceClient } from '../../../../protocol/core/edge/service-object.ts'
+import {
+  DRAIN_CACHE_MS,
+  type DrainService,
+} from '../../../../protocol/features/admin/drain/service.ts'
 import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
 import * as s from '../../../core/schema.ts'
 

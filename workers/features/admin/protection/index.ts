@@ -1,15 +1,6 @@
 // Protects the whole edge with address lists, attack detection and a cap on connections. Alerts are
 // sent through the monitoring feature.
 
-import {
-  ATTACK_BLOCK_MS,
-  type Attack,
-  AttackDetector,
-  PATTERNS_MAX,
-  type Pattern,
-  PROTECTION_SETTINGS,
-  RECOUNT_EVERY_MS,
-} from '../../../../protocol/features/admin/protection/attack-detector.ts'
 import { PROOF_OF_WORK_BITS_MAX } from '../../../../protocol/core/admission/limits.ts'
 import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
 import { withDeadline } from '../../../../protocol/core/base/promises.ts'
@@ -21,13 +12,22 @@ import {
   type RawValuesOf,
   readSettings,
 } from '../../../../protocol/core/edge/settings/setting-types.ts'
+import {
+  ATTACK_BLOCK_MS,
+  type Attack,
+  AttackDetector,
+  PATTERNS_MAX,
+  type Pattern,
+  PROTECTION_SETTINGS,
+  RECOUNT_EVERY_MS,
+} from '../../../../protocol/features/admin/protection/attack-detector.ts'
 import { metricsService } from '../../../../protocol/features/monitoring/service.ts'
-import { readBearer } from '../../../core/access/credentials.ts'
-import { isAdminToken } from '../../../core/access/admin-token.ts'
 import { findPassHolder } from '../../../bootstrap/authentication.ts'
+import { isAdminToken } from '../../../core/access/admin-token.ts'
+import { readBearer } from '../../../core/access/credentials.ts'
+import { addressToLimit, splitSubnet } from '../../../core/client-address.ts'
 import type { EdgeContext, EdgeFeature, Env, Exchange } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/metrics/log.ts'
-import { addressToLimit, splitSubnet } from '../../../core/client-address.ts'
 import {
   getRefusedUpgradeCode,
   Misconfigured,

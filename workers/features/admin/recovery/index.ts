@@ -3,6 +3,9 @@
 //
 // The Worker passes each request on to the object (durable-objects/features/admin/recovery).
 
+import { DEFAULT_NETWORK, networkOfRoom } from '../../../../protocol/core/base/names.ts'
+import type { BudgetService } from '../../../../protocol/core/edge/budget/budget.ts'
+import { serviceClient } from '../../../../protocol/core/edge/service-object.ts'
 import {
   BACKED_UP_STORES,
   type CatalogService,
@@ -21,9 +24,6 @@ import {
   type RecoveryRequest,
   type StorageState,
 } from '../../../../protocol/features/admin/recovery/pages.ts'
-import { DEFAULT_NETWORK, networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import type { BudgetService } from '../../../../protocol/core/edge/budget/budget.ts'
-import { serviceClient } from '../../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../../core/feature.ts'
 import { refuse } from '../../../core/refusal.ts'
 import * as s from '../../../core/schema.ts'
@@ -74,7 +74,9 @@ export const recovery: EdgeFeature = {
     'GET /v1/backup/storage': objectRoute(readPage, {
       summary: 'Read a page of the storage of an object',
       query: { cursor: s.described('`next` of the previous page', s.text()) },
-      responses: { 200: s.json('A page (protocol/features/admin/recovery/pages.ts)', { type: 'object' }) },
+      responses: {
+        200: s.json('A page (protocol/features/admin/recovery/pages.ts)', { type: 'object' }),
+      },
     }),
     'PUT /v1/backup/storage': objectRoute(writePage, {
       summary:

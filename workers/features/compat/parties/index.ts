@@ -8,15 +8,21 @@
 import { userJson } from '../../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
-import type { CompatClient, EdgeContext, EdgeFeature, Route, Routes } from '../../../core/feature.ts'
-import { readBody } from '../../../rate-limit/read-body.ts'
+import type {
+  CompatClient,
+  EdgeContext,
+  EdgeFeature,
+  Route,
+  Routes,
+} from '../../../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../../../core/refusal.ts'
+import * as s from '../../../core/schema.ts'
 import {
   type CompatObjects,
   translateFullResponse,
   UPGRADE_RESPONSE,
 } from '../../../core/sockets.ts'
-import * as s from '../../../core/schema.ts'
+import { readBody } from '../../../rate-limit/read-body.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
 const USER_PARAMETER = 'waypostUser'

@@ -1,6 +1,8 @@
 // The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md explains how to
 // use them.
 
+import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
 import {
   isPeerjsId,
   PEERJS_DEFAULT_KEY,
@@ -10,17 +12,15 @@ import {
   peerjsError,
   peerjsShardIndex,
 } from '../../../../protocol/features/compat/peerjs/signals.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
 import { hashText } from '../../../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
 import { refuse } from '../../../core/refusal.ts'
+import * as s from '../../../core/schema.ts'
 import {
   COMPAT_CLASSES,
   forwardCompatSocket,
   SOCKET_ROUTE_DEFAULTS,
 } from '../../../core/sockets.ts'
-import * as s from '../../../core/schema.ts'
 
 export const peerjs: EdgeFeature = {
   name: 'peerjs',

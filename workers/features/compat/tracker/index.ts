@@ -1,7 +1,7 @@
 // The route of the WebTorrent tracker. docs/compat/tracker.md explains how to use it.
 
-import { TRACKER_SHARDS } from '../../../../protocol/features/compat/tracker/limits.ts'
 import { shardIndex } from '../../../../protocol/core/base/names.ts'
+import { TRACKER_SHARDS } from '../../../../protocol/features/compat/tracker/limits.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../../core/feature.ts'
 import {
   COMPAT_CLASSES,

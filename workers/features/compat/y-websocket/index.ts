@@ -1,13 +1,13 @@
 // The route for unmodified y-websocket clients. See docs/compat/y-websocket.md.
 
 import type { EdgeFeature } from '../../../core/feature.ts'
+import * as s from '../../../core/schema.ts'
 import {
   COMPAT_CLASSES,
   COMPAT_QUERY,
   forwardCompatSocket,
   SOCKET_ROUTE_DEFAULTS,
 } from '../../../core/sockets.ts'
-import * as s from '../../../core/schema.ts'
 
 export const yWebsocket: EdgeFeature = {
   name: 'y-websocket',
