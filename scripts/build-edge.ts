@@ -62,22 +62,23 @@ function exportsOf(part: string, list: string): string {
 
 const objectsSource = (part: string) => `export * from 'part:${part}:${CLASSES}'
 import * as objectFeatures from 'part:${part}:${OBJECT_FEATURES}'
-import { EdgeObject } from '../durable-objects/core/edge-object.ts'
+import { EdgeObject } from './durable-objects/core/edge-object.ts'
 EdgeObject.features.push(...Object.values(objectFeatures))`
 
 const featureSource = (name: string) => `${objectsSource(name)}
 import * as features from 'part:${name}:${WORKER_FEATURES}'
-import { exportedFeatures } from '../workers/core/enabled.ts'
+import { exportedFeatures } from './workers/core/enabled.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
 
 const edgeSource = (list: string) => `import { edgeWith } from './workers/mounted-edge.ts'
+import { EdgeObject } from './durable-objects/core/edge-object.ts'
 import * as features from '${list}'
 const edge = edgeWith(features, EdgeObject.features)`
 
 /** The source of each file of dist/edge. */
 const ENTRIES: Readonly<Record<string, string>> = {
   index: `export * from 'entry:objects'
-export { site } from '../workers/site.ts'
+export { site } from './workers/site.ts'
 ${edgeSource(`part:default:${WORKER_FEATURES}`)}
 export { edge }`,
   objects: objectsSource('default'),

@@ -32,8 +32,8 @@ const SETTINGS_FILES = ['wrangler.toml', DEV_VARS]
 /** The edge with every feature. It answers at the root, and at /edge for the examples. */
 const ENTRY = `export * from './workers/index.ts'
 import * as features from './workers/features.ts'
-import { edgeWith } from '../workers/mounted-edge.ts'
-import { withPages } from './start/worker.ts'
+import { edgeWith } from './workers/mounted-edge.ts'
+import { withPages } from './scripts/start/worker.ts'
 export default withPages(edgeWith(features)())`
 
 function fail(problem: string): never {

@@ -38,7 +38,7 @@ beforeAll(async () => {
     'cryptography',
     `export { differential } from './test/core/crypto/differential.ts'
 export { Findings } from './test/core/crypto/findings.ts'
-export { compareMeetings } from './meetings.ts'
+export { compareMeetings } from './test/core/crypto/meetings.ts'
 export { everySuite } from './test/core/crypto/suites.ts'`,
   )
 

@@ -17,8 +17,8 @@ declare global {
 }
 
 const SOURCE = `
-export { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
-export { identitiesIn } from '../../../client/core/identity/identities.ts'
+export { openPersistentIdentity } from './client/core/identity/identity-manager.ts'
+export { identitiesIn } from './client/core/identity/identities.ts'
 export { bytesOf, PERSISTENCE_CHECKS, STORAGE_CHECKS } from './test/core/identity/storage-suite.ts'`
 const DATABASE = 'waypost identity alice'
 

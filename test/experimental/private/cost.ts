@@ -12,11 +12,11 @@ import { pageScript } from '../../support/pages/page-script.ts'
  * encrypts the result for the next link.
  */
 const HOP_WORK = `
-import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import { pureAead } from '../../../protocol/core/crypto/noble.ts'
-import { pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { openBox, sealBoxes } from '../../../protocol/experimental/private/crypto/boxes.ts'
+import { openSuite } from './client/core/identity/open-suite.ts'
+import { pureAead } from './protocol/core/crypto/noble.ts'
+import { pureHash, pureKem } from './protocol/core/crypto/noble-classical.ts'
+import { peerIdText } from './protocol/core/identity/peer-id.ts'
+import { openBox, sealBoxes } from './protocol/experimental/private/crypto/boxes.ts'
 
 export async function tickMs(cells, isNative) {
   const native = await openSuite()

@@ -5,7 +5,7 @@ import { TestBrowser } from '../../support/pages/browser.ts'
 import { pageScript } from '../../support/pages/page-script.ts'
 
 const APP = `import { connect } from './test/support/clients/connect.ts'; import { identities } from './client/index.ts'
-import { passkeySecret } from '../../../client/features/users/passkey.ts'
+import { passkeySecret } from './client/features/users/passkey.ts'
 export const list = () => identities.list()
 export async function signIn(options) {
   const identity = { name: 'ada', secret: () => passkeySecret(options) }

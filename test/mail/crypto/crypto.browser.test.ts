@@ -22,7 +22,7 @@ it('all cryptography backends in Chromium are compatible with each other', {
   const script = await pageScript(
     'mailCryptography',
     `export { differential } from './test/core/crypto/differential.ts'
-export { everySuite } from '../../core/crypto/suites.ts'
+export { everySuite } from './test/core/crypto/suites.ts'
 export { MAIL_COMPARISONS } from './test/mail/crypto/comparison.ts'`,
   )
 

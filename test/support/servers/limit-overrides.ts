@@ -7,6 +7,7 @@ import { overrideLimitsInTests } from '../../../protocol/core/edge/settings/fixe
 
 /** Source code for the generated entry point of an edge, relative to the repository's root. */
 export const ALLOW_LIMIT_OVERRIDES = `
+import { allowLimitOverrides } from './test/support/servers/limit-overrides.ts'
 allowLimitOverrides()
 `
 

@@ -7,7 +7,7 @@ import { pageScript } from '../../../support/pages/page-script.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 const APP = `import { connect } from './test/support/clients/connect.ts'
-import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
+import { openPrivateDocument } from './client/features/documents/index.ts'
 export async function open(edge, name) {
   globalThis.waypost = await connect(edge, { identity: 'me' })
   globalThis.notes = await openPrivateDocument(waypost, name).ready
