@@ -78,8 +78,11 @@ describe('documents', () => {
         .replaceAll("from './", "from '../../../protocol/experimental/roll-call/")
         .replaceAll(/(?:\.\.\/){4}(?:client|protocol)\//g, '../../'),
     )
+    const shown = blocks.slice(0, tested.length).map(([, code = '']) => code)
 
-    expect(blocks.slice(0, tested.length).map(([, code]) => code)).toEqual(tested)
+    // The page's paths are longer, so its imports are wrapped differently.
+    const unwrap = (code: string) => code.replaceAll(/,?\s+/g, ' ')
+    expect(shown.map(unwrap)).toEqual(tested.map(unwrap))
   })
 
   it('has only known settings and no secrets in wrangler.toml', () => {
