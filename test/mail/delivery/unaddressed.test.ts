@@ -2,8 +2,9 @@
 
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { LeaderContext } from '../../../client/mail/context.ts'
-import { type MailOutbox, Unaddressed } from '../../../client/mail/sending/outbox.ts'
+import type { MailOutbox } from '../../../client/mail/sending/outbox.ts'
 import type { Receipts } from '../../../client/mail/sending/receipts.ts'
+import { Unaddressed } from '../../../client/mail/sending/unaddressed.ts'
 import { UNADDRESSED } from '../../../client/mail/storage.ts'
 import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tabs/channel.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'

@@ -1,6 +1,6 @@
 // Compares the metrics in the code with those in the documents and in the alert rules.
 
-import { readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
@@ -9,11 +9,7 @@ const read = (path: string) => readFileSync(join(root, path), 'utf8')
 const namesIn = (text: string) => new Set(text.match(/waypost_[a-z_]+[a-z]/g) ?? [])
 
 const written = new Set(
-  [
-    'workers/routing/metrics.ts',
-    'workers/features/attachments/index.ts',
-    'workers/features/monitoring/gauges.ts',
-  ]
+  globSync('workers/**/*.ts', { cwd: root })
     .flatMap((path) => [...read(path).matchAll(/(waypost_[a-z_]+)[':]/g)])
     .map(([, name]) => name as string),
 )

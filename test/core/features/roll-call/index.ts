@@ -21,7 +21,9 @@ import {
 import { encodeFrame, type Frame, tryDecodeFrame } from './frames.ts'
 import { type Effect, type Input, RollCallMachine } from './machine.ts'
 
+/** The events of a `RollCall`. */
 export interface RollCallEvents extends HandleEvents {
+  /** A member has started a roll call. `by` is its peer id. */
   asked(by: string): void
 }
 
