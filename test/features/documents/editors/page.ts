@@ -12,7 +12,9 @@ import { connect } from '../../../support/clients/connect.ts'
 
 /** Returns a function that reports what the two editors show. */
 export async function open(edge: string, name: string) {
-  const waypost = await connect(edge, { identity: 'me' })
+  // With peer exchange, a device that has been cut off would fail over to another device's proxy,
+  // which that device recommends as its edge.
+  const waypost = await connect(edge, { identity: 'me', features: [] })
   const code = await openDocument(waypost.room('code', { password: 'correct horse' })).ready
   const notes = await openDocument(waypost.room('notes', { password: 'correct horse' })).ready
 
