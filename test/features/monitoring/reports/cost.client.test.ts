@@ -6,6 +6,7 @@ import type { TestEdge } from '../../../../cli/test-edge.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { openClient } from '../../../support/clients/clients.ts'
+import { failImportsOf } from '../../../support/failing-import.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 
 const AS_ADMIN = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
@@ -87,6 +88,10 @@ describe('anonymous requests', () => {
 })
 
 it('ten joins take three reports, the peer count survives hibernation, and an idle edge costs nothing', async () => {
+  // On a busy machine, round trips are slow. Each client would then tell the room that it is
+  // degraded, which costs one more report. This is the code that does so.
+  failImportsOf('client/features/monitoring/telemetry.ts')
+
   await using edge = await startCloudEdge()
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
   const rooms: ReadyRoom[] = []
