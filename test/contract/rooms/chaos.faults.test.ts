@@ -3,7 +3,9 @@
 // must see each other.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { enableConnections } from '../../../client/experimental/network.ts'
 import { type ReadyRoom, type ReadyWaypost, WaypostError } from '../../../client/index.ts'
+import { openMail } from '../../../client/mail.ts'
 import { connect } from '../../support/clients/connect.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
 import { seeded } from '../../support/seeded-random.ts'
@@ -40,7 +42,8 @@ beforeAll(async () => {
   edge = await LocalEdge.start()
   for (let i = 0; i < CLIENTS; i++) {
     const proxy = await FlakyProxy.before(edge.port)
-    const waypost = await connect(proxy.url)
+    // Without peer exchange, because a client could otherwise escape through another one's proxy.
+    const waypost = await connect(proxy.url, { features: [enableConnections, openMail] })
     const heard = new Map<string, number[]>()
     const room = await waypost.room('chaos').ready
     room.on('state', (_state, error) => void (error && roomErrors.push(error.message)))

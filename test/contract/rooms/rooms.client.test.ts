@@ -54,7 +54,7 @@ describe('the host', () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())
     const name = newRoom()
-    const ada = await (await openClient(proxy.url)).room(name).ready
+    const ada = await (await openClient(proxy.url, { features: [] })).room(name).ready
     const bob = await (await openClient(edge.url)).room(name).ready
 
     proxy.refuse()
