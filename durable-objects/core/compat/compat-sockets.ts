@@ -317,8 +317,8 @@ export class CompatSockets<Data> {
   }
 
   /** Ends a socket with a WebSocket close code, such as the one that its client has sent. */
-  handleClose(socket: WebSocket, code: number, reason: string, wasClean = false): void {
-    this.#sockets.handleClose(socket, code, reason, wasClean)
+  handleClose(socket: WebSocket, code: number, reason: string): void {
+    this.#sockets.handleClose(socket, code, reason)
   }
 
   /** Forgets a socket without closing it. */

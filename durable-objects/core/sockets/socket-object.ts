@@ -16,7 +16,7 @@ import { Upgrade } from './upgrade.ts'
 /** What this class needs of `LeasedSockets` or `CompatSockets`. */
 interface ObjectSockets {
   readonly bans: SocketBans
-  handleClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void
+  handleClose(socket: WebSocket, code: number, reason: string): void
   hasSocketsOf(userId: string): boolean
   recheckSockets(user: RevokedUser): boolean | Promise<boolean>
 
@@ -85,18 +85,13 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return upgrade.response()
   }
 
-  override webSocketClose(
-    socket: WebSocket,
-    code: number,
-    reason: string,
-    wasClean: boolean,
-  ): void {
+  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
     this.sockets.closeExpired?.()
-    this.sockets.handleClose(socket, code, reason, wasClean)
+    this.sockets.handleClose(socket, code, reason)
   }
 
   override webSocketError(socket: WebSocket): void {
-    this.webSocketClose(socket, CLOSE_ABNORMAL, '', false)
+    this.webSocketClose(socket, CLOSE_ABNORMAL, '')
   }
 
   /**

@@ -71,7 +71,6 @@ interface ClosedByClient {
   readonly refusal?: undefined
   /** The WebSocket close code, which may also say that the connection broke. */
   readonly code: number
-  readonly wasClean: boolean
 }
 
 /** How a socket was closed. */
@@ -364,12 +363,12 @@ export class Sockets<State> {
   }
 
   /** Call this when the client has closed the socket, or the connection has broken. */
-  handleClose(socket: WebSocket, code: number, reason: string, wasClean = false): void {
+  handleClose(socket: WebSocket, code: number, reason: string): void {
     // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`,
     // so we restore the socket here.
     const state = this.getState(socket)
     if (state !== undefined) {
-      const closure = { code, wasClean }
+      const closure = { code }
       this.#options.beforeClose?.(state, closure)
       this.remove(socket)
       this.#options.onClose?.(socket, state, closure)

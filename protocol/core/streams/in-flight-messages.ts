@@ -5,9 +5,8 @@
 // its own connection's window as soon as it has arrived, so one slow connection stops no other.
 
 import type { PathName } from '../base/traffic.ts'
-import { ExtraConnections } from './extra-connections.ts'
+import type { ExtraConnections } from './extra-connections.ts'
 import { eraseData } from './frames.ts'
-import type { ConnectionEvent, StreamsEffect } from './host-interface.ts'
 import { LANE_UNACKNOWLEDGED_BYTES_MAX, LANE_UNACKNOWLEDGED_MESSAGES_MAX } from './limits.ts'
 import { type Departure, Pacer, type Vacancy } from './pacer.ts'
 import type { Stream } from './stream.ts'
@@ -32,11 +31,13 @@ interface Progress {
 const NEVER_ACKNOWLEDGED = Number.NEGATIVE_INFINITY
 
 export class InFlightMessages {
+  /** Measures the connections. `clear` replaces it. */
+  pacer = new Pacer()
+
   /** When the peer last acknowledged any message. */
   #anyAcknowledgedAtMs = NEVER_ACKNOWLEDGED
   readonly #progress = new WeakMap<Stream, Progress>()
   readonly #bySendId = new Map<number, InFlightMessage>()
-  #pacer = new Pacer()
   readonly #extras: ExtraConnections
   #lastSendId = 0
   #unacknowledgedBytes = 0
@@ -45,8 +46,8 @@ export class InFlightMessages {
   /** Since when we have been waiting for the next arrival. */
   #waitingSinceMs = 0
 
-  constructor(emit: (effect: StreamsEffect) => void) {
-    this.#extras = new ExtraConnections(emit)
+  constructor(extras: ExtraConnections) {
+    this.#extras = extras
   }
 
   get isEmpty(): boolean {
@@ -59,23 +60,7 @@ export class InFlightMessages {
       this.#travellingCount >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
       this.#unacknowledgedBytes >= LANE_UNACKNOWLEDGED_BYTES_MAX
 
-    return isFull ? undefined : this.#pacer.findVacancy(this.#extras.usable)
-  }
-
-  get wakeAtMs(): number {
-    return this.#extras.wakeAtMs
-  }
-
-  wake(nowMs: number): void {
-    this.#extras.closeIdle(nowMs)
-  }
-
-  expect(bytes: number, nowMs: number): void {
-    this.#extras.expect(bytes, this.#pacer, nowMs)
-  }
-
-  onConnection(connection: number, event: ConnectionEvent | 'failed', nowMs: number): void {
-    this.#extras.onEvent(connection, event, this.#pacer, nowMs)
+    return isFull ? undefined : this.pacer.findVacancy(this.#extras.usable)
   }
 
   /**
@@ -108,7 +93,7 @@ export class InFlightMessages {
 
     const senders = streams.map((stream) => this.#ensureProgress(stream))
     const sendId = ++this.#lastSendId
-    const departure = this.#pacer.onSent(connection, bytes.length, nowMs)
+    const departure = this.pacer.onSent(connection, bytes.length, nowMs)
 
     this.#bySendId.set(sendId, { bytes, connection, departure, senders })
     this.#unacknowledgedBytes += bytes.length
@@ -127,7 +112,7 @@ export class InFlightMessages {
 
     if (message?.departure !== undefined) {
       message.wasRepeated = true
-      this.onConnection(message.connection, 'failed', nowMs)
+      this.#extras.onEvent(message.connection, 'failed', this.pacer, nowMs)
     }
   }
 
@@ -138,16 +123,16 @@ export class InFlightMessages {
     }
 
     const wasFull = this.vacancy === undefined
-    this.#pacer.onDelivered(message.departure, via, nowMs)
+    this.pacer.onDelivered(message.departure, via, nowMs)
     this.#travellingCount--
     message.departure = undefined
 
     const waitedMs = nowMs - this.#waitingSinceMs
     this.#waitingSinceMs = nowMs
-    this.#extras.onDelivered(message.bytes.length, waitedMs, wasFull, this.#pacer, nowMs)
+    this.#extras.onDelivered(message.bytes.length, waitedMs, wasFull, this.pacer, nowMs)
 
     if (via === 'direct' && !message.wasRepeated) {
-      this.onConnection(message.connection, 'used', nowMs)
+      this.#extras.onEvent(message.connection, 'used', this.pacer, nowMs)
     }
   }
 
@@ -182,7 +167,7 @@ export class InFlightMessages {
 
   clear(): void {
     this.#bySendId.clear()
-    this.#pacer = new Pacer()
+    this.pacer = new Pacer()
     this.#unacknowledgedBytes = 0
     this.#travellingCount = 0
   }

@@ -30,6 +30,7 @@ import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
+import { ExtraConnections } from './extra-connections.ts'
 import { decodeStreams, type StreamFrame } from './frames.ts'
 import type {
   StreamFailure,
@@ -57,7 +58,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   readonly #instance: number
   readonly #streams: StreamTable
   readonly #builder = new MessageBuilder()
-  readonly #inFlight = new InFlightMessages((effect) => this.#emit(effect))
+  readonly #extras = new ExtraConnections((effect) => this.#emit(effect))
+  readonly #inFlight = new InFlightMessages(this.#extras)
   /** When the peer last sent us a large message, which indicates that it has more data queued. */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
   readonly #peerInstance = new PeerInstance()
@@ -73,7 +75,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#holdRemainderUntilMs ?? NEVER, this.#inFlight.wakeAtMs)
+    const atMs = Math.min(this.#holdRemainderUntilMs ?? NEVER, this.#extras.wakeAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -152,10 +154,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#inFlight.onRepeated(input.sendId, nowMs)
 
       case 'expect':
-        return this.#inFlight.expect(input.bytes, nowMs)
+        return this.#extras.expect(input.bytes, this.#inFlight.pacer, nowMs)
 
       case 'connection':
-        return this.#inFlight.onConnection(input.connection, input.event, nowMs)
+        return this.#extras.onEvent(input.connection, input.event, this.#inFlight.pacer, nowMs)
 
       case 'abandoned':
         return this.#abandonAll()
@@ -165,7 +167,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'wake':
         this.#holdRemainderUntilMs = undefined
-        return this.#inFlight.wake(nowMs)
+        return this.#extras.closeIdle(nowMs)
 
       default: {
         const stream = this.#streams.get(input.stream)

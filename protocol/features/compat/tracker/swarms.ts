@@ -57,10 +57,6 @@ export class Swarms {
     this.#send = send
   }
 
-  get size(): number {
-    return this.#swarms.size
-  }
-
   join(hash: string, socket: SocketId, membership: Membership): Swarm {
     const swarm = this.#swarms.get(hash) ?? new Swarm()
     this.#swarms.set(hash, swarm)
