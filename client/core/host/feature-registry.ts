@@ -7,7 +7,7 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { LINK_OVERHEAD_BYTES, STRANGER_WAIT_MS } from '../../../protocol/core/link/limits.ts'
+import { LINK_OVERHEAD_BYTES, UNLISTED_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
 import type { RoomView } from '../../rooms/room-view.ts'
 import type { Via } from '../api.ts'
@@ -296,7 +296,7 @@ class FeatureRegistry implements ClientFeatures {
 
     const sender: WaitingSender = this.#waitingSenders.get(from) ?? {
       messages: [],
-      timer: setTimeout(() => this.#releaseMessages(from), STRANGER_WAIT_MS),
+      timer: setTimeout(() => this.#releaseMessages(from), UNLISTED_WAIT_MS),
       totalBytes: 0,
     }
 

@@ -52,7 +52,7 @@ export const DEPARTED_GRACE_MS = 20_000
  * How long a message from an unknown peer waits for the roster to show that peer. After that, the
  * message is rejected.
  */
-export const STRANGER_WAIT_MS = 5_000
+export const UNLISTED_WAIT_MS = 5_000
 
 /** For this many ended links, we remember what they had received, so that nothing arrives twice. */
 export const ENDED_LINKS_MAX = 1_000

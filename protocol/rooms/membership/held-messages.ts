@@ -1,19 +1,19 @@
 // Holds the messages of senders whose `join` event the application has not seen yet.
 //
 // If the edge has listed the sender as a member, that event will come, so its messages simply wait.
-// But a message can also overtake the edge's news of its sender. Such a *stranger* gets a short
-// time to be listed, after which its messages expire.
+// But a message can also overtake the edge's news of its sender. Such a sender gets a short time to
+// be listed, after which its messages expire.
 
 import { MIB, NEVER } from '../../core/base/units.ts'
-import { STRANGER_WAIT_MS } from '../../core/link/limits.ts'
+import { UNLISTED_WAIT_MS } from '../../core/link/limits.ts'
 
 /**
- * The longest that a stranger's messages are held, even if we are disconnected and cannot learn of
- * its join. This is shorter than the sender's default timeout, so that the sender's calls fail with
- * the real cause instead of timing out. A longer wait would also hold up the link's later
+ * The longest that an unlisted sender's messages are held, even if we are disconnected and cannot
+ * learn of its join. This is shorter than the sender's default timeout, so that the sender's calls
+ * fail with the real cause instead of timing out. A longer wait would also hold up the link's later
  * acknowledgements.
  */
-export const STRANGER_WAIT_MAX_MS = 20_000
+export const UNLISTED_WAIT_MAX_MS = 20_000
 /** Maximum total size of held messages. */
 const HELD_BYTES_MAX = 32 * MIB
 /** The overhead that is counted for each held message, to cover its bookkeeping. */
@@ -23,7 +23,7 @@ interface SenderMessages<Message> {
   readonly messages: Message[]
   bytes: number
   /** When we held its first message, or undefined if it was already listed by then. */
-  readonly strangerSinceMs: number | undefined
+  readonly unlistedSinceMs: number | undefined
 }
 
 export class HeldMessages<Message> {
@@ -39,11 +39,11 @@ export class HeldMessages<Message> {
   }
 
   /**
-   * Holds a message. The caller must have checked `canHold`. `strangerSinceMs` starts the wait for
-   * a stranger, and is ignored if we already hold messages from that sender.
+   * Holds a message. The caller must have checked `canHold`. `unlistedSinceMs` starts the wait for
+   * an unlisted sender, and is ignored if we already hold messages from that sender.
    */
-  add(sender: string, message: Message, messageBytes: number, strangerSinceMs?: number): void {
-    const held = this.#bySender.get(sender) ?? { messages: [], bytes: 0, strangerSinceMs }
+  add(sender: string, message: Message, messageBytes: number, unlistedSinceMs?: number): void {
+    const held = this.#bySender.get(sender) ?? { messages: [], bytes: 0, unlistedSinceMs }
     this.#bySender.set(sender, held)
 
     const bytes = messageBytes + HELD_OVERHEAD_BYTES
@@ -82,18 +82,18 @@ export class HeldMessages<Message> {
 }
 
 function expiresAtMs(
-  { strangerSinceMs }: SenderMessages<unknown>,
+  { unlistedSinceMs }: SenderMessages<unknown>,
   enteredAtMs: number | undefined,
 ): number {
-  if (strangerSinceMs === undefined) {
+  if (unlistedSinceMs === undefined) {
     return NEVER
   }
 
   // We learn of joins only while we are connected, so the short wait runs only then.
-  const latestMs = strangerSinceMs + STRANGER_WAIT_MAX_MS
+  const latestMs = unlistedSinceMs + UNLISTED_WAIT_MAX_MS
   if (enteredAtMs === undefined) {
     return latestMs
   }
 
-  return Math.min(Math.max(strangerSinceMs, enteredAtMs) + STRANGER_WAIT_MS, latestMs)
+  return Math.min(Math.max(unlistedSinceMs, enteredAtMs) + UNLISTED_WAIT_MS, latestMs)
 }

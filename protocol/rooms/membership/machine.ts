@@ -433,8 +433,8 @@ export class MembershipMachine<Message>
     }
 
     // An arriving member is always announced in the end, so its messages never expire.
-    const strangerSinceMs = state === undefined ? this.#nowMs : undefined
-    this.#held.add(id, message, bytes, strangerSinceMs)
+    const unlistedSinceMs = state === undefined ? this.#nowMs : undefined
+    this.#held.add(id, message, bytes, unlistedSinceMs)
   }
 
   #releaseHeld(sender: string): void {

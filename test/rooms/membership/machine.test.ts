@@ -2,7 +2,7 @@
 // random faults.
 
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { DEPARTED_GRACE_MS, STRANGER_WAIT_MS } from '../../../protocol/core/link/limits.ts'
+import { DEPARTED_GRACE_MS, UNLISTED_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import {
   JOIN_PATIENCE_MS,
   type MembershipEffect,
@@ -236,12 +236,12 @@ describe('the events of a member', () => {
 describe('the messages of an unknown sender', () => {
   it('are refused if it never appears in the roster', () => {
     const scenario = alone().dispatch({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
-    expect(scenario.after(STRANGER_WAIT_MS).take()).toEqual(['reject hello'])
+    expect(scenario.after(UNLISTED_WAIT_MS).take()).toEqual(['reject hello'])
   })
 
   it('wait while we are offline, because the next roster may list it', () => {
     const scenario = alone().dispatch({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
-    scenario.dispatch({ kind: 'interrupted' }).after(3 * STRANGER_WAIT_MS)
+    scenario.dispatch({ kind: 'interrupted' }).after(3 * UNLISTED_WAIT_MS)
     expect(scenario.take()).toEqual([])
     expect(scenario.arrive('bob').take()).toContain('release hello')
   })

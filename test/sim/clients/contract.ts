@@ -23,7 +23,7 @@ import type { Stage } from './platform/realm.ts'
 const RECONNECT_GRACE_MS = 30_000
 const PRESENCE_WAIT_MS = 10_000
 /** A receiver must wait this long for an unknown sender to join, before it refuses the message. */
-const STRANGER_WAIT_MAX_MS = 20_000
+const UNLISTED_WAIT_MAX_MS = 20_000
 /** Tolerance for slightly late timers and for lazily loaded code. */
 const SLACK_MS = 500
 /** On a healthy network, every member must see a leave within this time. */
@@ -388,7 +388,7 @@ export class Contract implements Observer {
     // not know the sender.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
-      settledAtMs - startedAtMs >= STRANGER_WAIT_MAX_MS
+      settledAtMs - startedAtMs >= UNLISTED_WAIT_MAX_MS
     if (isUnknownThere && this.#faults.affected(pages, startedAtMs, settledAtMs)) {
       return true
     }
