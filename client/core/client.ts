@@ -264,7 +264,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** Called when a link has closed for good, which fails the streams and requests that used it. */
   linkEnded(link: PeerLink): void {
     this.streams?.linkEnded(link)
-    this.channels.endpointLeft(link)
+    this.channels.requests.endpointLeft(link)
   }
 
   // ---- closing ----------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 // Connects mail to the client's channels. The core passes their messages to this router, which
 // holds them, in order, until the much larger mail.ts has loaded and started.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
@@ -244,7 +244,7 @@ export class ChannelRouter implements MessageRouter {
    */
   #retryRefusedToken(): void {
     const { problem } = this.#host.edge
-    const isRefused = problem instanceof WaypostError && problem.code === 'not-allowed'
+    const isRefused = hasErrorCode(problem, 'not-allowed')
     if (isRefused) {
       getEdges(this.#host).forgetRefusal()
     }

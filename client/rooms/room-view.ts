@@ -310,7 +310,7 @@ export class RoomView implements ApplicationView {
   #removeVisible(member: KnownMember, departure: Departure): void {
     const { connectionId } = member
     if (this.members.isCurrent(connectionId)) {
-      this.channels.endpointLeft(member)
+      this.channels.requests.endpointLeft(member)
       this.#dispatch({ kind: 'departed', member: connectionId, isDeliberate: departure === 'left' })
       this.client.features?.membersChanged()
     }
@@ -425,7 +425,7 @@ export class RoomView implements ApplicationView {
     // A member's last requests can arrive after it has left. Nobody is waiting for the answers, so
     // we abort them at once.
     if (message.kind === 'request' && !this.members.isCurrent(member.connectionId)) {
-      this.channels.endpointLeft(member)
+      this.channels.requests.endpointLeft(member)
     }
   }
 

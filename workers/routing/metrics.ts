@@ -313,7 +313,7 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
   page.gauge(
     'waypost_breaker_state',
     'Circuit breaker state of each class. The current state has the value 1.',
-    perClass('state', (breakers) => markCurrent(BREAKER_STATES, breakers.state)),
+    perClass('state', ({ classBreaker }) => markCurrent(BREAKER_STATES, classBreaker.state)),
   )
 
   page.gauge(
@@ -325,7 +325,7 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
   page.gauge(
     'waypost_dependency_health',
     'Health of each class. The current status has the value 1.',
-    perClass('health', (breakers) => markCurrent(HEALTHS, breakers.health(nowMs))),
+    perClass('health', ({ classBreaker }) => markCurrent(HEALTHS, classBreaker.health(nowMs))),
   )
 }
 

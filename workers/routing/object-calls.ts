@@ -286,7 +286,7 @@ export function areObjectsSlow(nowMs: number): boolean {
   let calls = 0
   let late = 0
   for (const table of breakers.values()) {
-    const counts = table.counts(nowMs)
+    const counts = table.classBreaker.counts(nowMs)
     calls += counts.calls
     late += counts.late
   }

@@ -237,7 +237,7 @@ export class Tunnel {
   #updateUsage(): void {
     let buffered = this.#stream.unreadLength
     for (const carried of this.#sockets.values()) {
-      buffered += carried.bufferedLength
+      buffered += carried.postedLines.bufferedLength
     }
 
     bufferedTotal += buffered - (bufferedLengths.get(this) ?? 0)
@@ -272,7 +272,7 @@ export class Tunnel {
 
     this.#stream.discard()
     for (const carried of this.#sockets.values()) {
-      carried.dropBuffer()
+      carried.postedLines.clear()
     }
 
     this.#updateUsage()
@@ -333,11 +333,7 @@ class CarriedSocket {
   /** Undefined while the socket is being opened. */
   #webSocket: WebSocket | undefined
   /** The client posts one event per line, and a line may continue in its next request. */
-  readonly #postedLines = new LineSplitter()
-
-  get bufferedLength(): number {
-    return this.#postedLines.bufferedLength
-  }
+  readonly postedLines = new LineSplitter()
 
   attach(webSocket: WebSocket, listener: SocketListener): void {
     this.#webSocket = webSocket
@@ -358,7 +354,7 @@ class CarriedSocket {
     }
 
     let hasPinged = false
-    for (const line of this.#postedLines.push(text)) {
+    for (const line of this.postedLines.push(text)) {
       // Anything other than a message is a close event or malformed, and ends the socket.
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event)) {
@@ -382,11 +378,8 @@ class CarriedSocket {
       }
     }
 
-    return this.bufferedLength > TUNNEL_EVENT_LENGTH_MAX ? CLOSE_RECONNECTING : undefined
-  }
-
-  dropBuffer(): void {
-    this.#postedLines.clear()
+    const isTooLong = this.postedLines.bufferedLength > TUNNEL_EVENT_LENGTH_MAX
+    return isTooLong ? CLOSE_RECONNECTING : undefined
   }
 
   close(code: number): void {

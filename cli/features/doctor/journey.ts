@@ -17,7 +17,7 @@ import { openDht } from '../../../client/dht/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { createClient, type ReadyWaypost } from '../../../client/index.ts'
 import { type MailStatus, openMail } from '../../../client/mail/index.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { duration, milliseconds } from '../../../protocol/core/base/format.ts'
 import { findAdminToken, isLocal, tokenOption } from '../../admin-api.ts'
 import { CommandError, showProgress } from '../../terminal.ts'
@@ -220,7 +220,7 @@ class Journey {
       const dht = await openDht(publisher)
       await dht.publish(NAME, this.#content, { ...LIMITS, ttlMs: LIFETIME_MS })
     } catch (error) {
-      if (this.#hasUsersToken && error instanceof WaypostError && error.code === 'not-allowed') {
+      if (this.#hasUsersToken && hasErrorCode(error, 'not-allowed')) {
         return { state: 'skipped', what: `The token does not allow it: ${error.message}.` }
       }
 

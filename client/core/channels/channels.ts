@@ -328,11 +328,6 @@ export class Channels<From extends Contact> {
     return this.#getChannel(name)
   }
 
-  /** Ends the unanswered requests to and from the endpoint. */
-  endpointLeft(endpoint: Endpoint): void {
-    this.requests.endpointLeft(endpoint)
-  }
-
   close(error: WaypostError): void {
     this.requests.close(error)
 

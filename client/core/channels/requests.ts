@@ -213,6 +213,7 @@ export class Requests {
 
   // ---- ending requests in both directions -------------------------------------------------------
 
+  /** Ends the unanswered requests to and from the endpoint. */
   endpointLeft(departed: Endpoint): void {
     const departedKey = endpointKey(departed)
     for (const { endpoint, reject } of this.#outgoing.values()) {

@@ -4,7 +4,7 @@
 // peer-discovery.ts finds the peers to connect to.
 
 import * as t from '../../../protocol/core/base/codec.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { hasErrorCode } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -250,7 +250,7 @@ export class Mesh implements DhtSource {
   #send(peer: PeerId, bytes: Uint8Array): void {
     this.#host.peers.send(peer, bytes).catch((error: unknown) => {
       // Neighbours come and go all the time, so that is no failure of ours.
-      const hasPeerLeft = error instanceof WaypostError && error.code === 'peer-unreachable'
+      const hasPeerLeft = hasErrorCode(error, 'peer-unreachable')
       if (!hasPeerLeft) {
         this.#host.report.failure('sending to a neighbour')(error)
       }

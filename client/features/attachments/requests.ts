@@ -5,7 +5,7 @@
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { parseJsonFields } from '../../../protocol/core/base/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../../protocol/core/base/read-stream.ts'
@@ -273,7 +273,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Send
   } catch (error) {
     signal.throwIfAborted()
 
-    const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'
+    const isOutage = hasErrorCode(error, 'edge-unreachable')
     if (!isOutage) {
       throw error
     }

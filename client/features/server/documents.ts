@@ -4,7 +4,7 @@
 // process, because a malicious writer can make that take minutes, and the backend serves every
 // room.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import {
   DOCUMENT_LOG_BYTES_MAX,
@@ -128,7 +128,7 @@ async function append(transport: Transport, room: string, update: Uint8Array): P
   try {
     return await transport.runJob('editDocument', { room, update })
   } catch (error) {
-    if (!(error instanceof WaypostError && error.code === 'too-large')) {
+    if (!hasErrorCode(error, 'too-large')) {
       throw error
     }
   }

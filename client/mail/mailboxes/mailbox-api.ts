@@ -8,7 +8,7 @@ import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { hasErrorCode, type WaypostError } from '../../../protocol/core/base/errors.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -433,7 +433,7 @@ export class MailboxApi {
     try {
       response = await this.#fetchJson(path, request)
     } catch (cause) {
-      if (cause instanceof WaypostError && cause.code === 'not-allowed') {
+      if (hasErrorCode(cause, 'not-allowed')) {
         this.#onUserDenied(cause)
       }
 

@@ -305,7 +305,7 @@ class LeaseStore extends PlatformStore {
 
   leaseOf(socket: WebSocket): ActiveLease | undefined {
     if (!this.#leases.has(socket)) {
-      this.#load(socket)
+      this.readAttachment(socket)
     }
 
     return this.#leases.get(socket)
@@ -322,16 +322,12 @@ class LeaseStore extends PlatformStore {
     socket.serializeAttachment([attachment, lease] satisfies StoredPair)
   }
 
-  override readAttachment(socket: WebSocket): unknown {
-    return this.#load(socket)
-  }
-
   override writeAttachment(socket: WebSocket, attachment: unknown): void {
     socket.serializeAttachment([attachment, this.leaseOf(socket)] satisfies StoredPair)
   }
 
   /** Reads what is stored with the socket, remembers the lease, and returns the attachment. */
-  #load(socket: WebSocket): unknown {
+  override readAttachment(socket: WebSocket): unknown {
     // A removed socket has null, and a socket from an earlier deployment may have any format.
     const stored: unknown = socket.deserializeAttachment()
     if (!Array.isArray(stored)) {

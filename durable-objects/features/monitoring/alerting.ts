@@ -33,34 +33,14 @@ const WEBHOOK_TIMEOUT_MS = 5_000
  */
 const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 
-/** A token bucket for `ALARM_RATE`. It is stored as the time at which it is full again. */
-class AlarmBudget {
-  readonly #saved: { alarmsPaidUntilMs: number }
-
-  constructor(stateRow: StateRow) {
-    this.#saved = stateRow.restore({ alarmsPaidUntilMs: FULL_BUCKET })
-  }
-
-  /** Returns the earliest time for the next alarm, or 0 if it may fire at any time. */
-  nextAllowedAtMs(nowMs: number): number {
-    // `take` is a pure function, so this spends nothing.
-    const attempt = take(this.#saved.alarmsPaidUntilMs, ALARM_RATE, 1, nowMs)
-    return attempt.ok ? 0 : nowMs + attempt.retryAfterMs
-  }
-
-  /** Counts an alarm that has fired, even if the bucket is empty. */
-  spend(nowMs: number): void {
-    this.#saved.alarmsPaidUntilMs = overdraw(this.#saved.alarmsPaidUntilMs, ALARM_RATE, 1, nowMs)
-  }
-}
-
 export class Alerting {
   readonly #stateRow: StateRow
   readonly #history: HistoryTable
   readonly #webhookUrl: string | undefined
   readonly #alerts: Alerts
   readonly #alarm: Alarm
-  readonly #alarmBudget: AlarmBudget
+  /** A token bucket for `ALARM_RATE`. It is stored as the time at which it is full again. */
+  readonly #budget: { alarmsPaidUntilMs: number }
 
   constructor(
     ctx: DurableObjectState,
@@ -71,7 +51,7 @@ export class Alerting {
     this.#stateRow = stateRow
     this.#history = history
     this.#webhookUrl = webhookUrl === '' ? undefined : webhookUrl
-    this.#alarmBudget = new AlarmBudget(stateRow)
+    this.#budget = stateRow.restore({ alarmsPaidUntilMs: FULL_BUCKET })
     this.#alarm = new Alarm(ctx, { mayBePending: false })
 
     // `Alerts` changes the restored list in place, and each save of the row stores that list.
@@ -124,7 +104,10 @@ export class Alerting {
   /** Handles the object's alarm: sends the notices that are due, and sets the next alarm. */
   async sendDue(): Promise<void> {
     this.#alarm.onFired()
-    this.#alarmBudget.spend(Date.now())
+
+    // An alarm that has fired counts even if the bucket is empty.
+    const budget = this.#budget
+    budget.alarmsPaidUntilMs = overdraw(budget.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
 
     // Check the thresholds again, so that an alert does not end merely because no report has
     // arrived.
@@ -149,8 +132,10 @@ export class Alerting {
       return
     }
 
+    // `take` is a pure function, so this spends nothing.
     const nowMs = Date.now()
-    const allowedAtMs = this.#alarmBudget.nextAllowedAtMs(nowMs)
+    const attempt = take(this.#budget.alarmsPaidUntilMs, ALARM_RATE, 1, nowMs)
+    const allowedAtMs = attempt.ok ? 0 : nowMs + attempt.retryAfterMs
     this.#alarm.noLaterThan(Math.max(allowedAtMs, this.#alerts.wakeAtMs(nowMs)))
   }
 

@@ -2,7 +2,7 @@
 // application.
 
 import { WireError } from '../../core/base/bytes.ts'
-import { type ErrorCode, WaypostError } from '../../core/base/errors.ts'
+import { type ErrorCode, hasErrorCode, WaypostError } from '../../core/base/errors.ts'
 import type { RequestResult } from './frames.ts'
 
 interface Description {
@@ -121,7 +121,7 @@ export class SyncFailure extends Error {
     }
 
     // A part of the client could not be downloaded, which is an outage like any other.
-    const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'
+    const isOutage = hasErrorCode(error, 'edge-unreachable')
     return new SyncFailure(isOutage ? undefined : 'internal')
   }
 }

@@ -187,7 +187,7 @@ describe('a request', () => {
   it.each<[string, (room: Room) => void]>([
     ['it is answered', (room) => room.receiveReply(bob, 'hello')],
     ['it times out', () => vi.advanceTimersByTime(1_000)],
-    ['the peer leaves', (room) => room.channels.endpointLeft(bob)],
+    ['the peer leaves', (room) => room.channels.requests.endpointLeft(bob)],
     ['the room closes', (room) => room.channels.close(new WaypostError('closed', 'closed'))],
   ])('releases its timer and its abort listener when %s', async (_, end) => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })

@@ -62,7 +62,7 @@ describe('the breaker table', () => {
       expect(one.refusedBy(`good ${i}`)).toBe(undefined)
     }
 
-    expect([one.refusedBy('bad'), one.table.state]).toEqual(['object', 'closed'])
+    expect([one.refusedBy('bad'), one.table.classBreaker.state]).toEqual(['object', 'closed'])
   })
 
   it('reports which breaker refused a call, and a retry delay with jitter', () => {
@@ -110,8 +110,8 @@ describe('the breaker table', () => {
     one.call('bad')
     expect(one.table.countFailingObjects()['half-open']).toBe(1)
     one.call('bad')
-    expect([one.table.state, one.table.countFailingObjects()['half-open']]).toEqual(['closed', 0])
-    expect(one.table.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
+    expect([one.table.classBreaker.state, one.table.countFailingObjects()['half-open']]).toEqual(['closed', 0])
+    expect(one.table.classBreaker.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
 
   it('ignores a call that its caller abandoned', () => {
@@ -132,7 +132,7 @@ describe('the breaker table', () => {
       }
     }
 
-    expect([passed, one.refusedBy('another'), one.table.health(one.nowMs)]).toEqual([
+    expect([passed, one.refusedBy('another'), one.table.classBreaker.health(one.nowMs)]).toEqual([
       20,
       'class',
       'unhealthy',
@@ -140,7 +140,7 @@ describe('the breaker table', () => {
 
     one.nowMs += 1_000
     expect([one.call('another'), one.call('third')]).toEqual([true, true])
-    expect([one.table.state, one.refusedBy('fourth')]).toEqual(['closed', undefined])
+    expect([one.table.classBreaker.state, one.refusedBy('fourth')]).toEqual(['closed', undefined])
   })
 
   it('does not use up an object’s probe when the class breaker refuses the call', () => {

@@ -9,7 +9,7 @@
 
 import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, type WaypostError } from '../../../../protocol/core/base/errors.ts'
 import {
   type BackgroundInput,
   BackgroundSchedule,
@@ -94,7 +94,7 @@ export class BackgroundSync {
       return await syncClosedDocuments(this.#documents, round)
     } catch (error) {
       this.#documents.host.report.failure('syncing in the background')(error)
-      return error instanceof WaypostError && error.code === 'not-allowed' ? 'refused' : 'failed'
+      return hasErrorCode(error, 'not-allowed') ? 'refused' : 'failed'
     }
   }
 }

@@ -14,7 +14,7 @@
 
 import { tryDecode } from '../../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../../protocol/core/base/promises.ts'
 import { open } from '../../../../protocol/core/crypto/hpke.ts'
 import { HISTORY_DAYS } from '../../../../protocol/features/documents/background-sync.ts'
@@ -475,7 +475,7 @@ async function waitUntilDone(
     try {
       return await replica.until('sync', isDone, { timeoutMs })
     } catch (error) {
-      const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+      const isTimeout = hasErrorCode(error, 'timeout')
       const isDownloading = !replica.status.isSynced && getProgress() > progressBefore
       const isProgressing = (waitsForDownload && isDownloading) || replica.files?.isUploading
       if (!isTimeout || !isProgressing) {

@@ -2,7 +2,7 @@
 // calls into changes of the ACL. It also looks up the user behind each member. The code that
 // calls the user directory (sharing.ts) is loaded on demand.
 
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { lazy, SerialQueue, withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { isPeerId, type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
@@ -264,7 +264,7 @@ export class MemberList implements DocumentMembers {
     } catch (error) {
       // The edge does not confirm a deletion separately. It tells all members that the document is
       // deleted, including us, which rejects every pending change. So that error means success.
-      if (!(error instanceof WaypostError && error.code === 'deleted')) {
+      if (!hasErrorCode(error, 'deleted')) {
         throw error
       }
     } finally {

@@ -1,6 +1,6 @@
 // The implementation of each job in protocol/features/server/jobs.ts.
 
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../../protocol/core/base/priority-queue.ts'
 import { CHANNEL_NAME_LENGTH_MAX } from '../../../../protocol/core/channels/messages.ts'
 import type { BackendHost } from '../../../../protocol/features/server/backend-host.ts'
@@ -83,7 +83,7 @@ export async function sendToUser(
       const { id } = await waypost.channel<unknown>(channel).send(message, mailOptions)
       return id
     } catch (error) {
-      if (error instanceof WaypostError && error.code === 'timeout') {
+      if (hasErrorCode(error, 'timeout')) {
         const hint = 'The backend keeps trying, so do not send the message again.'
         throw new WaypostError('timeout', error.message, { hint })
       }
@@ -205,7 +205,7 @@ function withLog<Result>(
 }
 
 function throwUnlessDeleted(error: unknown): void {
-  if (!(error instanceof WaypostError && error.code === 'deleted')) {
+  if (!hasErrorCode(error, 'deleted')) {
     throw error
   }
 }

@@ -11,7 +11,7 @@
 // `#scheduleAllIfRestored` notices that, and makes a rotation of every room due.
 
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../../protocol/core/edge/budget/limits.ts'
@@ -360,7 +360,7 @@ export class RoomKeys {
       try {
         await this.#syncAndRotate(room)
       } catch (error) {
-        if (!(error instanceof WaypostError && error.code === 'deleted')) {
+        if (!hasErrorCode(error, 'deleted')) {
           throw error
         }
 

@@ -12,9 +12,7 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import {
   type BreakerCall,
-  type BreakerHealth,
   type BreakerState,
-  type CallCounts,
   type CallOutcome,
   CircuitBreaker,
   CLASS_CALLS_MIN,
@@ -44,15 +42,16 @@ export type ObjectVerdict =
   | { readonly pass: false; readonly retryAfterMs: number; readonly by: 'object' | 'class' }
 
 export class BreakerTable {
+  readonly classBreaker: CircuitBreaker
+
   readonly #random: Random | undefined
-  readonly #classBreaker: CircuitBreaker
   /** The breakers of objects that failed recently, oldest first. */
   readonly #objectBreakers: BoundedMap<string, CircuitBreaker>
 
   constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
     this.#random = random
     this.#objectBreakers = new BoundedMap(objectsMax)
-    this.#classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random)
+    this.classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random)
   }
 
   /** A call may proceed only if both the object's breaker and the class's breaker let it pass. */
@@ -63,7 +62,7 @@ export class BreakerTable {
       return { ...ownVerdict, by: 'object' }
     }
 
-    const classVerdict = this.#classBreaker.tryCall(nowMs)
+    const classVerdict = this.classBreaker.tryCall(nowMs)
     if (!classVerdict.pass) {
       // A half-open object breaker may have just admitted this call as its only probe. The call
       // will not happen, so we report it as inconclusive, which lets the next call be the probe.
@@ -86,12 +85,12 @@ export class BreakerTable {
     nowMs: number,
   ): void {
     const ownBreaker = this.#objectBreakers.get(name)
-    const isBad = this.#classBreaker.isBad(atClassBreaker, outcome, nowMs)
+    const isBad = this.classBreaker.isBad(atClassBreaker, outcome, nowMs)
 
     // Further failures of an object that is known to be broken say nothing about its class.
     const isKnownToFail = ownBreaker !== undefined && ownBreaker.state !== 'closed'
     const classOutcome = isBad && isKnownToFail ? 'inconclusive' : outcome
-    this.#classBreaker.record(atClassBreaker, classOutcome, nowMs)
+    this.classBreaker.record(atClassBreaker, classOutcome, nowMs)
 
     // An object gets its own breaker with its first bad call. That call began before the breaker
     // existed, and so did not pass through its `tryCall`.
@@ -113,18 +112,6 @@ export class BreakerTable {
     if (hasRecovered) {
       this.#objectBreakers.delete(name)
     }
-  }
-
-  get state(): BreakerState {
-    return this.#classBreaker.state
-  }
-
-  health(nowMs: number): BreakerHealth {
-    return this.#classBreaker.health(nowMs)
-  }
-
-  counts(nowMs: number): CallCounts {
-    return this.#classBreaker.counts(nowMs)
   }
 
   /** Counts the objects that failed recently, grouped by the state of their breakers. */

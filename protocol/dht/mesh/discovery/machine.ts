@@ -13,7 +13,7 @@
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
-import { pickOne } from '../../../core/base/collections.ts'
+import { addToCount, pickOne } from '../../../core/base/collections.ts'
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { compareBytes, compareDistance, sharedBits } from '../../key-space.ts'
 import {
@@ -568,8 +568,7 @@ export function leastUsefulPeer<P>(
   // A bucket consists of the nodes whose ids share the same number of leading bits with ours.
   const bucketSizes = new Map<number, number>()
   for (const { node } of distant) {
-    const bucket = sharedBits(self, node)
-    bucketSizes.set(bucket, (bucketSizes.get(bucket) ?? 0) + 1)
+    addToCount(bucketSizes, sharedBits(self, node), 1)
   }
 
   const bucketSize = ({ node }: LinkedNode<P>) => bucketSizes.get(sharedBits(self, node)) ?? 0
