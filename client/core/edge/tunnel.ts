@@ -159,6 +159,11 @@ export class Tunnel {
     this.#listener = listener
   }
 
+  /** The number of sockets that are open or opening. */
+  get size(): number {
+    return this.#machine.wantedCount
+  }
+
   get acceptsSockets(): boolean {
     return this.#machine.acceptsSockets(nowMs())
   }

@@ -135,6 +135,11 @@ export class ShardMachine<Origin, Child>
     return atMs === NEVER ? undefined : atMs
   }
 
+  /** The approximate number of rows. */
+  get records(): number {
+    return this.#summary.rowCount
+  }
+
   get isSplit(): boolean {
     return this.#summary.isSplit
   }

@@ -110,7 +110,10 @@ describe('the breaker table', () => {
     one.call('bad')
     expect(one.table.countFailingObjects()['half-open']).toBe(1)
     one.call('bad')
-    expect([one.table.classBreaker.state, one.table.countFailingObjects()['half-open']]).toEqual(['closed', 0])
+    expect([one.table.classBreaker.state, one.table.countFailingObjects()['half-open']]).toEqual([
+      'closed',
+      0,
+    ])
     expect(one.table.classBreaker.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
 

@@ -148,13 +148,13 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 
   /** The number of sockets that are open or opening. */
-  get #wantedCount(): number {
+  get wantedCount(): number {
     return this.#hasEnded ? 0 : this.#sockets.filter(isWanted).length
   }
 
   acceptsSockets(nowMs: number): boolean {
     const hasSpace = this.#sockets.length < TUNNEL_SOCKETS_MAX
-    return this.#wantedCount > 0 && hasSpace && nowMs < this.#acceptsUntilMs
+    return this.wantedCount > 0 && hasSpace && nowMs < this.#acceptsUntilMs
   }
 
   get wakeAtMs(): number | undefined {
@@ -357,7 +357,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
    * sockets get a moment to send their last messages.
    */
   #endIfUnused(nowMs: number): void {
-    if (this.#wantedCount > 0) {
+    if (this.wantedCount > 0) {
       return
     }
 
