@@ -1,3 +1,7 @@
+// Runs the queue in front of the outbox, in which messages wait until their recipient is known
+// (protocol/mail/unaddressed.ts). The leader stores them, looks their users up in the directory,
+// and then moves them to the outbox.
+
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { OUTBOX_BYTES_MAX, OUTBOX_MESSAGES_MAX } from '../../../protocol/mail/outbox/types.ts'
 import {
