@@ -42,7 +42,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   access: {
     mutate: [
       ...within('protocol/core/access', 'access.ts', 'lease.ts'),
-      'workers/core/access/authorization.ts',
+      ...within('workers/core/access', 'authorization.ts', 'credentials.ts'),
       'workers/routing/route-access.ts',
       'workers/core/sockets.ts leaseRoute',
       'workers/core/access/admin-token.ts refuseUnlessAdmin isAdminToken isViewOpen',

@@ -16,6 +16,7 @@ it('signs the access as a JWT', async () => {
     userId: 'ada',
     rooms: ['a'],
     issuedAt: new Date(1_500),
+    loggedInAt: new Date(1_250),
     expiresAt: new Date(4e12 + 999),
   }
 
@@ -25,6 +26,7 @@ it('signs the access as a JWT', async () => {
     sub: 'ada',
     rooms: ['a'],
     iat: 1.5,
+    loggedInAt: 1.25,
     exp: 4e9,
     aud: 'waypost',
     jti: expect.any(String),
@@ -84,6 +86,10 @@ it("derives an identity's secret from the network, the user and the version", as
       'userId must be',
     )
   }
+
+  await expect(
+    createIdentitySecret(SECRET, { network: 'default', userId: 'ada\ud800' }),
+  ).rejects.toThrow('lone surrogate')
 
   for (const version of [0, 1.5]) {
     await expect(

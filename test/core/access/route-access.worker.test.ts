@@ -5,6 +5,7 @@ import { Hono } from 'hono'
 import { describe, expect, it, vi } from 'vitest'
 import { type Access, createToken } from '../../../client/create-token.ts'
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
+import { WAITING_ROOM_PREFIX } from '../../../protocol/core/access/login.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -14,7 +15,12 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { isAdminToken } from '../../../workers/core/access/admin-token.ts'
-import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
+import {
+  accessMode,
+  cacheScope,
+  splitCredentials,
+} from '../../../workers/core/access/authorization.ts'
+import { markLocal, readBearer } from '../../../workers/core/access/credentials.ts'
 import type {
   AccessRule,
   EdgeContext,
@@ -44,6 +50,8 @@ interface Call {
   readonly headers?: Record<string, string>
   readonly variables?: Partial<Variables>
   readonly route?: Partial<Route>
+  /** The access of the application's server, if that makes the request from within the Worker. */
+  readonly local?: Access
 }
 
 /**
@@ -52,7 +60,7 @@ interface Call {
  */
 async function call(
   access: AccessRule,
-  { env, url = '/', bearer, headers, variables, route }: Call = {},
+  { env, url = '/', bearer, headers, variables, route, local }: Call = {},
 ) {
   const audit = vi.fn(async () => 0)
   const SERVICE_OBJECTS = { getByName: () => ({ run: audit }) }
@@ -76,6 +84,9 @@ async function call(
   let context!: EdgeContext
   const app = new Hono<EdgeHonoEnv>().post('/:room?', async (c) => {
     context = c
+    if (local !== undefined) {
+      markLocal(c.req.raw, local)
+    }
 
     for (const [name, value] of Object.entries(all)) {
       c.set(name as keyof Variables, value as never)
@@ -94,12 +105,45 @@ async function call(
     : ((await response.json()) as { error?: Record<string, string> })
   const outcome = error ? `${response.status} ${error.code}` : response.status
 
-  return { outcome, error, context, audit, ...context.var }
+  return { outcome, error, response, context, audit, ...context.var }
 }
 
 const outcomeOf = async (...args: Parameters<typeof call>) => (await call(...args)).outcome
 const credentials = async (access: Access, peer = ada) =>
   `${await passFor(peer)}.${toBase64url(utf8(await createToken(TOKEN_SECRET, access)))}`
+
+const REVOKED = { status: 403, code: 'token-expired', message: '' } as const
+const BANNED = { status: 403, code: 'blacklisted', message: '' } as const
+
+it('reads credentials only from a whole Bearer header, and asks for one that is missing', async () => {
+  const read = (Authorization: string) =>
+    readBearer(new Request('https://edge.example', { headers: { Authorization } }))
+
+  expect(['Bearer a b', 'bearer a'].map(read)).toEqual(['a b', 'a'])
+  expect(['Basic Bearer a', 'Bearer  a'].map(read)).toEqual([undefined, undefined])
+  expect((await call({})).response.headers.get('WWW-Authenticate')).toBe('Bearer')
+})
+
+it('lets shared caches keep only the responses of an open edge', async () => {
+  expect(cacheScope((await call('public')).context)).toBe('public')
+  expect(cacheScope((await call('public', { env: CLOSED })).context)).toBe('private')
+})
+
+describe("the application's server", () => {
+  const local = { userId: 'server', rooms: [] }
+
+  it('is the only one to be admitted to its routes', async () => {
+    expect(await outcomeOf('server', { env: CLOSED, local })).toBe(200)
+    expect(await outcomeOf('server', { env: CLOSED, bearer: await credentials({}) })).toBe(
+      '401 not-allowed',
+    )
+  })
+
+  it('needs no token within the Worker, and acts with the access that it states', async () => {
+    const how = { env: CLOSED, local, url: '/lobby', bearer: await passFor(ada) }
+    expect(await call({}, how)).toMatchObject({ outcome: 200, access: local })
+  })
+})
 
 describe('a route for operators', () => {
   const env = { ADMIN_TOKEN }
@@ -127,6 +171,12 @@ describe('a route for operators', () => {
     expect(await outcomeOf('admin', { env: open })).toBe('401 admin-missing')
     const headers = { Origin: 'https://example.com' }
     expect(await outcomeOf('viewer', { env: open, headers })).toBe('401 admin-missing')
+  })
+
+  it('is never open to viewers of a network that is not listed', async () => {
+    const open = { ...env, NETWORK_VIEW: 'open', NETWORKS: 'listed' }
+    expect(await outcomeOf('viewer', { env: open, url: '/?network=listed' })).toBe(200)
+    expect(await outcomeOf('viewer', { env: open, url: '/?network=x' })).toBe('401 admin-missing')
   })
 
   it('has no admin token unless one is set', async () => {
@@ -260,10 +310,61 @@ describe('on a closed edge', () => {
     ],
     ['waypost/document:abc', { network: 'default' }, { rights: ['dht'] }],
     ['waypost/group/abc', { rooms: [], rights: ['join'] }, { rights: ['dht'] }],
+    [WAITING_ROOM_PREFIX + peerIdText(ada), { rooms: [], rights: ['join'] }, { rights: ['dht'] }],
     ['waypost/mesh', { rooms: [], rights: ['dht'] }, { rights: ['join'] }],
   ])('the room %s admits %j but not %j', async (room, allowed, refused) => {
     expect((await asUser(allowed, room)).outcome).toBe(200)
     expect((await asUser(refused, room)).outcome).toBe('403 not-allowed')
+  })
+
+  it('nobody enters the waiting room of another peer', async () => {
+    const room = WAITING_ROOM_PREFIX + peerIdText(new Uint8Array(32))
+    expect((await asUser({}, room)).outcome).toBe('403 not-allowed')
+  })
+
+  it('a revoked token is refused, and the lease of any other carries its grant', async () => {
+    const grant = { userId: 'ada', issuedAtMs: 1 }
+    const features = [{ name: 'users', checkRevocation: async () => REVOKED }]
+
+    expect((await asUser({}, '', {}, { variables: { features } })).outcome).toBe('403 token-expired')
+    expect((await asUser({}, '', {}, { variables: { grant } })).lease?.grant).toEqual(grant)
+    expect((await asUser({})).lease).not.toHaveProperty('grant')
+  })
+
+  it('the blacklist is refreshed early, and does not apply to a recovery route', async () => {
+    const checkBan = vi.fn(async () => BANNED)
+    const variables = { features: [{ name: 'blacklist', checkBan }] }
+
+    expect((await asUser({}, '', { isForRecovery: true }, { variables })).outcome).toBe(200)
+    expect(checkBan).not.toHaveBeenCalled()
+
+    await asUser({}, '', {}, { variables })
+    expect(checkBan).toHaveBeenCalledTimes(2)
+  })
+
+  it('a refusal wakes objects only if the caller may have been a user of the network', async () => {
+    async function wakes(access: Access, how: Call = {}): Promise<boolean> {
+      const onDenied = vi.fn()
+      const { outcome } = await asUser(access, 'lobby', {}, { route: { onDenied }, ...how })
+
+      expect(outcome).toBe('403 not-allowed')
+      return onDenied.mock.calls.length > 0
+    }
+
+    const variables = { authorize: () => false as const }
+    const hook = { env: { NETWORKS: 'listed' }, variables }
+    const revoked = { env: { ...CLOSED, TOKENS_REVOKED: 'ada' } }
+
+    expect(await wakes({ rooms: [] })).toBe(true)
+    expect(await wakes({ network: 'other' })).toBe(false)
+    expect(await wakes({}, { bearer: await passFor(ada) })).toBe(false)
+    expect(await wakes({ userId: 'ada' }, revoked)).toBe(true)
+    expect(await wakes({}, { variables })).toBe(true)
+    expect(await wakes({}, hook)).toBe(true)
+    expect(await wakes({}, { ...hook, url: '/lobby?network=invented' })).toBe(false)
+    expect(await wakes({}, { env: {}, variables: { authorize: () => ({ network: 'x' }) } })).toBe(
+      false,
+    )
   })
 
   it("a token must cover a route's scope", async () => {
@@ -343,6 +444,8 @@ describe('on a closed edge', () => {
     expect(renewLease).not.toHaveBeenCalled()
     const { lease } = await asUser({}, '', {}, { route, url: '/?lease=id' })
     expect(renewLease.mock.calls).toEqual([['id', lease]])
+    renewLease.mockResolvedValueOnce(false)
+    expect((await asUser({}, '', {}, { route })).outcome).toBe('403 token-expired')
     expect((await asUser({}, '', {}, { route: leaseRoute(socket, () => undefined) })).outcome).toBe(
       204,
     )
@@ -424,6 +527,24 @@ describe("a route for another library's clients", () => {
 
     expect(await secondsOf(600)).toBe(600)
     expect(Math.floor((await secondsOf(86_400)) / 3_600)).toBe(1)
+  })
+
+  it('refuses a revoked token, and tells the object the grant of any other', async () => {
+    const how = await withToken({ userId: 'ada' })
+    const grant = { userId: 'ada', issuedAtMs: 1 }
+    const features = [{ name: 'users', checkRevocation: async () => REVOKED }]
+
+    expect(await outcomeOf(rule, { ...how, variables: { features } })).toBe('403 token-expired')
+    const { compat } = await call(rule, { ...how, variables: { grant } })
+    expect(compat.socketCaller.grant).toEqual(grant)
+  })
+
+  it('applies the blacklist to the address of a client without a user id, if it has one', async () => {
+    const variables = { features: [{ name: 'blacklist', checkBan: async () => BANNED }] }
+    const headers = { 'CF-Connecting-IP': '192.0.2.1' }
+
+    expect(await outcomeOf(rule, { variables, headers })).toBe('403 blacklisted')
+    expect(await outcomeOf(rule, { variables })).toBe(200)
   })
 
   it('applies the blacklist and the rate limit to the user', async () => {

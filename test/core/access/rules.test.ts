@@ -20,6 +20,7 @@ import {
   parseLease,
   renewalMarginMs,
 } from '../../../protocol/core/access/lease.ts'
+import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 
 const NEED: AccessNeed = { network: 'default', right: 'join' }
@@ -73,6 +74,11 @@ describe('an access', () => {
     expect(accessProblem({ room: ['a'] })).toContain("unknown field 'room'; use userId, loggedInAt")
   })
 
+  it("has neither the server's user id, nor one that UTF-8 would change", () => {
+    expect(accessProblem({ userId: SERVER_USER_ID })).toContain('is reserved')
+    expect(accessProblem({ userId: 'ada\ud800' })).toContain('lone surrogate')
+  })
+
   it('limits the size of the user in bytes', () => {
     const userId = 'x'.repeat(USER_BYTES_MAX - '{"userId":""}'.length)
     expect(accessProblem({ userId })).toBeUndefined()
@@ -103,6 +109,13 @@ describe('an access', () => {
   ])('%j with the need %j is denied with: %s', (access, need, denial) => {
     expect(findDenial(access, { ...NEED, ...need }, 1_000)).toBe(denial)
   })
+})
+
+it("a denial shortens a long room name, so that its advice fits into a socket's close reason", () => {
+  const denialOf = (room: string) => findDenial({ rooms: [] }, { ...NEED, room }, 0)
+
+  expect(denialOf('x'.repeat(28))).toContain(`'${'x'.repeat(28)}'`)
+  expect(denialOf('x'.repeat(29))).toContain(`'${'x'.repeat(25)}...'`)
 })
 
 it('a pattern matches a whole name, or a prefix if it ends with an asterisk', () => {

@@ -59,6 +59,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     expect(await verify(signed({ rooms: 'a' }))).toBe(
       'invalid token: rooms must be a list of strings',
     )
+    expect(await verify(signed({ loggedInAt: '1' }))).toContain('loggedInAt must be')
   })
 
   it("needs no audience, but must not have another application's", async () => {

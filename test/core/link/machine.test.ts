@@ -3,11 +3,13 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
-import { MIB } from '../../../protocol/core/base/units.ts'
+import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type Lane, PACKET, type Part, type PartOf } from '../../../protocol/core/link/frames.ts'
 import {
   FRAGMENT_BYTES_MAX,
+  LINK_OVERHEAD_BYTES,
   LINK_WINDOW_BYTES,
+  MAIN_CONNECTION,
   WRAPPED_MESSAGE_BYTES_MAX,
 } from '../../../protocol/core/link/limits.ts'
 import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
@@ -18,23 +20,32 @@ import { LINK } from '../resources.ts'
 import { type Delivery, GOOD_PATH, PATHS, World } from './simulation.ts'
 
 const MINUTE_MS = 60_000
+/** Exactly 64 messages of this size fill a window. */
+const SIXTY_FOURTH_BYTES = 32 * KIB - LINK_OVERHEAD_BYTES
 
 const numbers = (length: number) => Array.from({ length }, (_, index) => index)
 const idOf = ({ data }: Delivery) => new DataView(data.buffer, data.byteOffset).getUint32(0)
+
+const data = new Uint8Array(FRAGMENT_BYTES_MAX)
+const fragment = (number: number, place: PartOf<'fragment'>['place'], base = 0) =>
+  ({ kind: 'fragment', lane: 'messages', base, number, place, data }) as const
 
 /** Side `a` sends numbered messages to side `b`. */
 class Pair extends World {
   readonly messages: OutgoingMessage[] = []
   readonly outcomes: (Outcome | undefined)[] = []
   readonly deliveries: Delivery[] = []
-  /** The fragments that `a` has transmitted. */
-  readonly fragments: PartOf<'fragment'>[] = []
+  /** The fragments that `a` has transmitted, and the acknowledgements of `b`. */
+  readonly fragments: (PartOf<'fragment'> & { readonly connection: number })[] = []
+  readonly acks: PartOf<'ack'>[] = []
   decide = (delivery: Delivery) => this.accepts(this.b, delivery)
 
   constructor(random?: () => number) {
     super(random)
     this.opens('relay')
-    this.a.onPart = (part) => part.kind === 'fragment' && this.fragments.push(part)
+    this.a.onPart = (part, _, connection) =>
+      part.kind === 'fragment' && this.fragments.push({ ...part, connection })
+    this.b.onPart = (part) => part.kind === 'ack' && this.acks.push(part)
     this.b.onDelivery = (delivery) => {
       this.deliveries.push(delivery)
       this.decide(delivery)
@@ -63,9 +74,11 @@ class Pair extends World {
     this.dispatch(this.b, { kind: 'read', lane, bytes: data.length })
   }
 
-  /** Gives a side a part that its honest peer has not sent. */
-  forge(part: Part, to = this.b): void {
-    this.dispatch(to, { kind: 'packet', via: 'relay', bytes: t.encode(PACKET, [part]) })
+  /** Gives a side a part that its honest peer has not sent. Returns the packet. */
+  forge(part: Part, to = this.b): Uint8Array {
+    const bytes = t.encode(PACKET, [part])
+    this.dispatch(to, { kind: 'packet', via: 'relay', bytes })
+    return bytes
   }
 }
 
@@ -200,6 +213,59 @@ describe('over carriers that lose, repeat and reorder', () => {
     expect(new Set(received).size).toBe(received.length)
   })
 
+  it('the repeat of an old datagram does not displace a late one', () => {
+    const pair = new Pair()
+    const burst = (from: number) => numbers(64).map((index) => from + index)
+
+    for (const number of [...burst(1), ...burst(101), 1, 100]) {
+      pair.forge({ kind: 'datagram', number, data: Uint8Array.of(number) })
+    }
+
+    expect(pair.b.datagrams.map(([number]) => number)).toEqual([...burst(1), ...burst(101), 100])
+  })
+
+  it('an overtaken acknowledgement does not close the window', () => {
+    const pair = new Pair()
+    pair.send()
+    pair.after(100)
+    pair.send()
+    pair.after(100)
+
+    pair.forge({ ...pair.acks[0]!, windowBytes: 0 }, pair.a)
+    pair.send()
+    expect(pair.fragments).toHaveLength(3)
+  })
+
+  it('the round trip is measured only with a fragment that was never in doubt', () => {
+    const pair = new Pair()
+    pair.conditions.relay = { ...GOOD_PATH, loss: 1 }
+    pair.send()
+    pair.conditions.relay = GOOD_PATH
+    pair.after(MINUTE_MS)
+    expect([pair.outcomes, pair.a.machine.relayRoundTripMs]).toEqual([['relay'], undefined])
+
+    pair.send()
+    pair.after(100)
+    expect(pair.a.machine.relayRoundTripMs).toBe(2 * GOOD_PATH.delayMs)
+  })
+
+  it('a probe repeats only what the direct connection that holds up the lane has lost', () => {
+    const pair = new Pair()
+    pair.send(4, { connection: 1 }) // A relay has only one.
+    pair.after(100)
+
+    pair.breaks('relay')
+    pair.opens('direct')
+    pair.conditions.direct = { ...GOOD_PATH, loss: 1 }
+    pair.send(4, { connection: 1 })
+    pair.send(4, { connection: 2 })
+    pair.conditions.direct = GOOD_PATH
+    pair.after(1_050)
+
+    const connections = pair.fragments.map(({ connection }) => connection)
+    expect(connections).toEqual([MAIN_CONNECTION, 1, 2, MAIN_CONNECTION])
+  })
+
   it('a critical message arrives in the time of the relay if the direct carrier has just died', () => {
     const pair = new Pair()
     pair.opens('direct')
@@ -234,6 +300,22 @@ describe('a receiver that is merely slow', () => {
     expect(pair.fragments).toHaveLength(20)
   })
 
+  it('is not probed while it makes progress, and ever more rarely while it does not', () => {
+    const pair = new Pair()
+    const probes = () => pair.acks.filter(({ token }) => token > 0).length
+
+    for (const _ of numbers(100)) {
+      pair.send()
+      pair.after(30)
+    }
+
+    expect(probes()).toBe(0)
+    pair.decide = () => {}
+    pair.send()
+    pair.after(MINUTE_MS)
+    expect(probes()).toBeLessThan(12)
+  })
+
   it('stops only that lane at its window, which reopens even if that news is lost', () => {
     const pair = new Pair()
     pair.decide = ({ lane, number }) =>
@@ -259,6 +341,52 @@ describe('a receiver that is merely slow', () => {
   })
 })
 
+describe('an acknowledgement', () => {
+  it('is sent after a verdict or a repeat, but not for a message that is undecided', () => {
+    const pair = new Pair()
+    pair.decide = () => {}
+    pair.forge(fragment(10, 'only', 10))
+    expect(pair.acks).toEqual([])
+
+    pair.accepts(pair.b, pair.deliveries[0]!)
+    expect(pair.acks).toMatchObject([{ unsettled: 11 }])
+
+    pair.forge(fragment(10, 'only', 10))
+    expect(pair.acks).toMatchObject([{ unsettled: 11 }, { unsettled: 11 }])
+  })
+
+  it('is sent when more than a quarter of the window has reopened', () => {
+    const pair = new Pair()
+    pair.decide = ({ lane, number }) =>
+      pair.dispatch(pair.b, { kind: 'verdict', lane, number, rejection: undefined })
+
+    for (const _ of numbers(65)) {
+      pair.send(SIXTY_FOURTH_BYTES)
+    }
+
+    expect(pair.a.machine.unsettledBytes).toBe(LINK_WINDOW_BYTES)
+    pair.after(GOOD_PATH.delayMs)
+    pair.acks.length = 0
+
+    const counts = numbers(17).map(() => {
+      pair.dispatch(pair.b, { kind: 'read', lane: 'messages', bytes: SIXTY_FOURTH_BYTES })
+      return pair.acks.length
+    })
+    expect(counts).toEqual([...Array(16).fill(0), 1])
+  })
+})
+
+it('keeps no view of a packet, which would hold all of it in memory', () => {
+  const pair = new Pair()
+  const parts = [fragment(0, 'first'), fragment(2, 'only'), fragment(1, 'last'), fragment(3, 'only')]
+
+  for (const part of parts) {
+    pair.forge({ ...part, data: Uint8Array.of(part.number) }).fill(0xff)
+  }
+
+  expect(pair.deliveries.map(({ data }) => [...data])).toEqual([[0, 1], [2], [3]])
+})
+
 it('reports more rejections than fit into one acknowledgement', () => {
   const pair = new Pair()
   pair.decide = () => {}
@@ -274,6 +402,7 @@ it('reports more rejections than fit into one acknowledgement', () => {
 
   pair.after(MINUTE_MS)
   expect(pair.outcomes).toEqual(Array(1_200).fill('invalid'))
+  expect(pair.acks[0]?.rejected).toHaveLength(1_000)
 })
 
 it("sends not another byte of a room's withdrawn messages, and delivers the others", () => {
@@ -294,11 +423,32 @@ it("sends not another byte of a room's withdrawn messages, and delivers the othe
   expect(pair.outcomes).toEqual(['relay', 'withdrawn', 'relay', 'withdrawn', 'withdrawn', 'relay'])
 })
 
-describe('a hostile endpoint', () => {
-  const data = new Uint8Array(FRAGMENT_BYTES_MAX)
-  const fragment = (number: number, place: PartOf<'fragment'>['place'], base = 0) =>
-    ({ kind: 'fragment', lane: 'messages', base, number, place, data }) as const
+it('ends a partly sent message only if its own room is withdrawn', () => {
+  const pair = new Pair()
+  let fragmentsMax = 1
+  const gate = () => pair.fragments.length < fragmentsMax
+  pair.send(150_000, { room: 'vault', gate })
+  pair.send(150_000, { room: 'lobby', gate })
 
+  for (fragmentsMax of [2, 10, 10]) {
+    pair.dispatch(pair.a, { kind: 'withdraw', rooms: ['vault'] })
+  }
+
+  pair.after(100)
+  expect(pair.fragments.map(({ place }) => place)).toEqual(['first', 'first', 'middle', 'last'])
+  expect(pair.outcomes).toEqual(['withdrawn', 'relay'])
+})
+
+it('delivers nothing of a message whose lost middle was withdrawn', () => {
+  const pair = new Pair()
+  pair.forge(fragment(0, 'first'))
+  pair.forge(fragment(2, 'last'))
+  pair.forge({ ...fragment(1, 'erased'), data: NO_BYTES })
+
+  expect(pair.deliveries).toHaveLength(0)
+})
+
+describe('a hostile endpoint', () => {
   it('cannot make us keep more than a window behind a gap', () => {
     const pair = new Pair()
     for (const number of numbers(100)) {
@@ -308,6 +458,19 @@ describe('a hostile endpoint', () => {
     pair.forge(fragment(0, 'only'))
     expect(pair.deliveries.length).toBe(1 + Math.floor(LINK_WINDOW_BYTES / data.length))
     expect(new Set(pair.b.drops)).toEqual(new Set(['over-window']))
+  })
+
+  it('cannot make us keep more empty fragments than a window has, counted from its highest base', () => {
+    const pair = new Pair()
+    const base = 10
+    const end = base + LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES
+
+    pair.forge({ kind: 'probe', lane: 'messages', base, token: 1 })
+    pair.forge({ ...fragment(end - 1, 'only'), data: NO_BYTES })
+    expect(pair.b.drops).toEqual([])
+
+    pair.forge({ ...fragment(end, 'only'), data: NO_BYTES })
+    expect(pair.b.drops).toEqual(['over-window'])
   })
 
   it('cannot make us keep more unread messages by moving its base', () => {
@@ -330,6 +493,19 @@ describe('a hostile endpoint', () => {
       pair.forge(fragment(number, number === 0 ? 'first' : number < count ? 'middle' : 'last'))
     }
 
+    expect(pair.deliveries).toHaveLength(0)
+  })
+
+  it('cannot extend a message without limit by empty fragments', () => {
+    const pair = new Pair()
+    const count = Math.floor(WRAPPED_MESSAGE_BYTES_MAX / data.length)
+
+    for (const number of numbers(count + 1_000)) {
+      const part = fragment(number, number === 0 ? 'first' : 'middle')
+      pair.forge(number < count ? part : { ...part, data: NO_BYTES })
+    }
+
+    pair.forge({ ...fragment(count + 1_000, 'last'), data: NO_BYTES })
     expect(pair.deliveries).toHaveLength(0)
   })
 

@@ -1,20 +1,24 @@
 // Attacks on cards, keys and sealed frames by whoever carries them, with real cryptography.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { type IdentityKind, SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { type IdentityKind, type Kem, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { CREDENTIALS, checkCredentials } from '../../../protocol/core/identity/credentials.ts'
-import type { OwnKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
-import { CARD, LINK_FRAME } from '../../../protocol/core/link/frames.ts'
+import type { KeyStep, OwnKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
+import { CARD, LINK_FRAME, type LinkFrame } from '../../../protocol/core/link/frames.ts'
 import { flipped } from '../../support/tampering.ts'
+import { watchSecrets } from '../crypto/erasure.ts'
+import { fixedSuite } from '../crypto/golden.ts'
 import { createEndpoint, exchange, KeyedLink } from './keyed-link.ts'
 
 const suite = await openSuite()
 
 type Card = t.Infer<typeof CARD>
+type FrameOf<Kind> = Extract<LinkFrame, { kind: Kind }>
 
+const decode = <Kind>(frame: Uint8Array) => t.decode(LINK_FRAME, frame) as FrameOf<Kind>
 const cardOf = async (owner: OwnKeys) => t.decode(CARD, (await owner.card()).encoded)
 const toFrame = (card: Card) =>
   t.encode(LINK_FRAME, { kind: 'card', wants: 'key', card: t.encode(CARD, card) })
@@ -67,6 +71,111 @@ describe.each(['ephemeral', 'persistent'] as const)('with an identity that is %s
   })
 })
 
+describe('when frames are lost or repeated', () => {
+  it('a card is answered with what it wants, and a new one always with a key', async () => {
+    const { ada, bobs } = await meet('ephemeral')
+
+    for (const [wants, kinds, wasLacking] of [
+      ['nothing', ['key'], false],
+      ['nothing', [], false],
+      ['key', ['key'], true],
+      ['both', ['card', 'key'], true],
+    ] as const) {
+      const step = (await bobs.keys.receiveCard(decode(await ada.cardFrame(wants)))) as KeyStep
+      expect(step.replies.map((reply) => t.decode(LINK_FRAME, reply).kind)).toEqual(kinds)
+      expect(step.wasLacking).toBe(wasLacking)
+    }
+  })
+
+  it('a key that comes before its card, or is for a replaced one, is answered with our card', async () => {
+    const { ada, bob, bobs } = await meet('ephemeral')
+    const key = await keyFor(bob, ada)
+    expect(await bobs.receive(key)).toEqual([await bob.cardFrame('both')])
+
+    await bobs.receive(await ada.cardFrame('nothing'))
+    bob.replaceCard()
+    expect(await bobs.receive(key)).toEqual([await bob.cardFrame('key')])
+  })
+
+  it('only a new key and the latest sealed frame are news, so a recording is none', async () => {
+    const { ada, bob, adas, bobs } = await meet('ephemeral')
+    await bobs.receive(await ada.cardFrame('nothing'))
+    const [keyFrame] = await adas.receive(await bob.cardFrame('key'))
+    const key = decode<'key'>(keyFrame as Uint8Array)
+    const [first, second] = [await adas.seal('first'), await adas.seal('second')]
+
+    expect(await bobs.keys.receiveKey(key)).toEqual({ replies: [], isNews: true })
+    expect(await bobs.keys.open(decode(second))).toMatchObject({ isNews: true })
+    expect(await bobs.keys.receiveKey(key)).toEqual({ replies: [] })
+
+    for (const frame of [first, second]) {
+      expect(await bobs.keys.open(decode(frame))).toMatchObject({ isNews: false })
+    }
+  })
+})
+
+describe('a hostile endpoint', () => {
+  it('gets no key for a card that is malformed, or has the number 0', async () => {
+    const { ada, bobs } = await meet('ephemeral')
+    const frame = toFrame({ ...(await cardOf(ada)), cardNumber: 0 })
+
+    expect(await bobs.receive(frame)).toEqual([])
+    expect(await bobs.receive(frame.subarray(0, 100))).toEqual([])
+    expect(bobs.drops).toEqual(['malformed'])
+  })
+
+  it('causes only a drop by signing an invalid public key or ciphertext', async () => {
+    const invalid = new Uint8Array(32)
+    const kem: Kem = {
+      keyPair: async () => ({ publicKey: invalid, decapsulate: async () => undefined }),
+      encapsulate: async () => ({ ciphertext: invalid, sharedSecret: suite.random(32) }),
+    }
+    const eve = await createEndpoint({ ...suite, kem }, 3, 'ephemeral')
+    const bob = await createEndpoint(suite, 2, 'ephemeral')
+    const bobs = new KeyedLink(bob, eve)
+    await bobs.receive(await eve.cardFrame('key'))
+
+    // Its key is looked at only after a valid card.
+    kem.keyPair = suite.kem.keyPair
+    eve.replaceCard()
+    await bobs.receive(await eve.cardFrame('key'))
+    await bobs.receive(await keyFor(bob, eve))
+
+    expect([bobs.drops, bobs.keys.canOpen]).toEqual([['not-a-key', 'not-a-key'], false])
+  })
+
+  it('gains nothing from a signature that makes Ed25519 throw', async () => {
+    const ada = await createEndpoint(suite, 1, 'ephemeral')
+    const { credentials } = await cardOf(ada)
+    const verify = await checkCredentials(fixedSuite('pure'), ada.ids, credentials)
+    const signature = new Uint8Array(SIZES.compactSignature).fill(0xff)
+
+    expect(await verify?.(utf8('context'), utf8('message'), signature)).toBe(false)
+  })
+})
+
+it('tries again to make its card after a failure', async () => {
+  const keyPair = vi.fn(suite.kem.keyPair).mockRejectedValueOnce(new Error('offline'))
+  const ada = await createEndpoint({ ...suite, kem: { ...suite.kem, keyPair } }, 1, 'ephemeral')
+
+  await expect(ada.card()).rejects.toThrow('offline')
+  expect(await ada.card()).toMatchObject({ cardNumber: 1 })
+})
+
+it("erases the shared secrets, and keeps no view of a card's frame", async () => {
+  const watched = watchSecrets(suite)
+  const ada = await createEndpoint(suite, 1, 'persistent')
+  const bob = await createEndpoint(watched.suite, 2, 'ephemeral')
+  const bobs = new KeyedLink(bob, ada)
+
+  const card = await ada.cardFrame('nothing')
+  await bobs.receive(card)
+  card.fill(0)
+  await bobs.receive(await keyFor(bob, ada))
+
+  expect([bobs.keys.canOpen, watched.remaining('shared')]).toEqual([true, []])
+})
+
 describe('a thief who has a persistent identity', () => {
   it("cannot take the place of its owner's running endpoint", async () => {
     const { ada, bobs } = await meet('persistent')
@@ -115,6 +224,16 @@ describe('a sealed frame', () => {
 
     expect(await adas.tryOpen(frame)).toBeUndefined()
     expect(await bobs.tryOpen(frame)).toEqual(utf8('hello'))
+  })
+
+  it('is dropped as forged, as too old, or as a reason to ask for its key', async () => {
+    const { adas, bobs } = await meet('ephemeral')
+    const open = (keyNumber: number) =>
+      bobs.keys.open({ kind: 'sealed', keyNumber, counter: 1, ciphertext: new Uint8Array(32) })
+    expect([await open(0), await open(1)]).toEqual(['stale', 'no-key'])
+
+    await exchange(adas, bobs)
+    expect([await open(0), await open(1), await open(2)]).toEqual(['stale', 'unopened', 'no-key'])
   })
 
   it('has a nonce of its own, even if the card that its key was made for is replayed', async () => {

@@ -44,7 +44,7 @@ export class Side {
   readonly datagrams: Uint8Array[] = []
   readonly drops: DropReason[] = []
   /** Called for each part that this side transmits. */
-  onPart: ((part: Part, via: PathName) => void) | undefined
+  onPart: ((part: Part, via: PathName, connection: number) => void) | undefined
   /** The receiving application. It must pass each message to `World.accepts`, or to its inputs. */
   onDelivery: (delivery: Delivery) => void = () => {}
   /** When the uplink will have sent everything in its queue. */
@@ -168,7 +168,7 @@ export class World {
 
   #perform(side: Side, effect: LinkEffect): void {
     if (effect.kind === 'transmit') {
-      this.#transmit(side, effect.via, effect.packet)
+      this.#transmit(side, effect.via, effect.connection, effect.packet)
     } else if (effect.kind === 'deliver') {
       side.onDelivery(effect)
     } else if (effect.kind === 'deliverDatagram') {
@@ -178,13 +178,13 @@ export class World {
     }
   }
 
-  #transmit(from: Side, via: PathName, bytes: Uint8Array): void {
+  #transmit(from: Side, via: PathName, connection: number, bytes: Uint8Array): void {
     if (bytes.length > PACKET_BYTES_MAX || !this.up[via]) {
       throw new Error(`the ${via} carrier cannot take a packet of ${bytes.length} bytes now`)
     }
 
     for (const part of from.onPart ? t.decode(PACKET, bytes) : []) {
-      from.onPart?.(part, via)
+      from.onPart?.(part, via, connection)
     }
 
     const { delayMs, jitterMs, loss, repeat, uplink } = this.conditions[via]
