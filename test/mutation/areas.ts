@@ -60,7 +60,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'keys.ts',
       'pass-secret.ts',
     ),
-    tests: ['test/core/admission/{golden,refusals,terms,difficulty}.test.ts'],
+    tests: ['test/core/admission/{golden,refusals,ephemeral,terms,difficulty}.test.ts'],
   },
   documents: {
     mutate: within(

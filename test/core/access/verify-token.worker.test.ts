@@ -16,6 +16,10 @@ const ACCEPTED = { expiresAt: new Date(exp * 1_000) }
 const INVALID = expect.stringContaining('it must be a JWT')
 const OTHER_AUDIENCE = expect.stringContaining('another audience')
 
+// The log is rate-limited, so a test that may write to it runs a day after the one before.
+let days = 0
+const nextDayMs = () => 2e12 + days++ * 86_400_000
+
 const verify = async (
   token: Promise<string> | string | undefined,
   raw: object = { TOKEN_SECRET },
@@ -76,9 +80,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     const token = await signed({})
     const log = vi.spyOn(console, 'log').mockReturnValue()
     onTestFinished(() => void vi.restoreAllMocks())
-
-    // The log is rate-limited, and earlier tests in this process may have used it up for a while.
-    vi.spyOn(Date, 'now').mockReturnValue(1.9e12)
+    vi.spyOn(Date, 'now').mockReturnValue(nextDayMs())
 
     expect(await verify('a.b.c')).toEqual(INVALID)
     vi.spyOn(crypto.subtle, 'importKey').mockRejectedValue(new Error('unsupported key'))
@@ -111,7 +113,7 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
   const download = vi.fn<typeof fetch>()
 
   beforeEach(() => {
-    nowMs = 2e12
+    nowMs = nextDayMs()
     published = [first.jwk]
     raw = { TOKEN_JWKS_URL: `https://login.example/${crypto.randomUUID()}` }
     download.mockReset()
@@ -178,9 +180,6 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
   it('logs why a download failed', async () => {
     const log = vi.spyOn(console, 'log').mockImplementation(() => {})
     published = 'down'
-
-    // The log is rate-limited, and earlier tests have written to it at later times.
-    nowMs += 86_400_000
 
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
     expect(JSON.stringify(log.mock.calls)).toMatch(/TOKEN_JWKS_URL.*status 503/)

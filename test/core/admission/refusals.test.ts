@@ -3,6 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import {
   type AdmissionRefusal,
+  challengeFromText,
   checkChallenge,
   makeChallenge,
   readChallenge,
@@ -12,6 +13,7 @@ import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/pass-issuer.ts'
 import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { derivePeerId, isKeyOf } from '../../../protocol/core/identity/keys.ts'
 import { readPass } from '../../support/clients/passes.ts'
 import { random } from '../crypto/suites.ts'
@@ -107,6 +109,12 @@ describe('a challenge', () => {
     }
 
     expect(refusals).toEqual(new Set(['malformed', 'foreign', 'expired', 'forged']))
+  })
+
+  it('is read from base64url, and from no other text', async () => {
+    const bytes = await challengeAt(NOW_MS)
+    expect(challengeFromText(toBase64url(bytes))).toEqual(readChallenge(bytes))
+    expect(challengeFromText('!')).toBeUndefined()
   })
 
   it('is malformed if it has the wrong length, number of puzzles or difficulty', async () => {

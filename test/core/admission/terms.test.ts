@@ -36,6 +36,7 @@ import {
   ORIGIN,
   requestOf,
   signatures,
+  solveProofOfWork,
 } from './edge.ts'
 
 const keys = await keysOf(1)
@@ -146,6 +147,20 @@ describe('a voucher', () => {
     const addresses = Array.from({ length: CHALLENGE_TRIES_MAX + 1 }, (_, i) => `address ${i}`)
     const results = await Promise.all(addresses.map((address) => submit(request, { address })))
     expect(results.filter((result) => result !== 'issued')).toEqual(['spent'])
+
+    // From now on, it does not even buy a signature check.
+    expect(await submit(forged, { address: 'mallory' })).toBe('spent')
+  })
+
+  it('needs the work that it states', async () => {
+    const purpose = { scope: SCOPE.voucher, resource: binding }
+    const voucher = readChallenge(await makeChallenge(hash, keys, purpose, 4, NOW_MS, random))!
+    const submit = await edge()
+    const submitWith = async (work: Uint8Array) =>
+      submit(await encodePassRequest(voucher, audience, work, key))
+
+    expect(await submitWith(NO_WORK)).toBe('wrong-proof-of-work')
+    expect(await submitWith(solveProofOfWork(voucher, binding))).toBe('issued')
   })
 })
 
