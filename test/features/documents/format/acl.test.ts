@@ -7,7 +7,11 @@ import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import { REPLACEMENTS_MAX } from '../../../../protocol/features/documents/acl-rules.ts'
-import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'
+import {
+  type AclSlot,
+  invitationExpiresAtMs,
+  slotKind,
+} from '../../../../protocol/features/documents/acl-slot.ts'
 import {
   type DocumentRole,
   type EntryKind,
@@ -16,7 +20,10 @@ import {
   ROLES,
   ZERO_HASH,
 } from '../../../../protocol/features/documents/entry.ts'
-import { DOCUMENT_MEMBERS_MAX } from '../../../../protocol/features/documents/limits.ts'
+import {
+  DOCUMENT_MEMBERS_MAX,
+  INVITATION_LIFETIME_MS,
+} from '../../../../protocol/features/documents/limits.ts'
 
 const idOf = (member: number) => new Writer().u16(member).bytes(new Uint8Array(30)).done()
 const [signingKey, sealingKey] = [
@@ -48,7 +55,15 @@ const invite = (member: number, role: DocumentRole): Draft => [
 ]
 const join = (member: number): Draft => ['join', record(member), ENVELOPES_HASH, PROOF]
 const replace = (member: number): Draft => ['replace', record(member), ENVELOPES_HASH, PROOF]
+const group = (member: number, role: DocumentRole): Draft => [
+  'group',
+  roleByte(role),
+  record(member),
+  ENVELOPES_HASH,
+]
 const LEAVE: Draft = ['leave']
+const DELETE: Draft = ['delete']
+const UNDELETE: Draft = ['undelete']
 
 class Acl extends DocumentAcl {
   entry(signer: number, [kind, ...body]: Draft, version = this.version): LogEntry {
@@ -107,6 +122,8 @@ const team = () =>
     .append(ADMIN, add(WRITER, 'write'))
     .append(ADMIN, add(READER, 'read'))
     .append(ADMIN, invite(INVITATION, 'write'))
+/** Returns the ACL of a room's document, in which slot 1 is the group of all writers. */
+const room = () => new Acl().append(ADMIN, create('admin')).append(ADMIN, group(WRITER, 'write'))
 const numbers = (slots: readonly AclSlot[]) => slots.map(({ number }) => number)
 
 describe('who may change the ACL', () => {
@@ -118,6 +135,9 @@ describe('who may change the ACL', () => {
     join(9),
     replace(9),
     LEAVE,
+    group(9, 'read'),
+    DELETE,
+    UNDELETE,
     ['edit'],
     ['checkpoint'],
   ]
@@ -126,7 +146,7 @@ describe('who may change the ACL', () => {
     drafts(acl).flatMap((draft) => (acl.accepts(signer, draft) ? [draft[0]] : []))
 
   it.each([
-    ['the only admin', ADMIN, ['invite', 'add', 'remove', 'replace']],
+    ['the only admin', ADMIN, ['invite', 'add', 'remove', 'replace', 'delete']],
     ['a writer', WRITER, ['replace', 'leave']],
     ['a reader', READER, ['replace', 'leave']],
     ['an invitation', INVITATION, ['join']],
@@ -138,6 +158,22 @@ describe('who may change the ACL', () => {
   it('an empty ACL can only be created, and that of a password-protected document never changes', () => {
     expect(allowed(new Acl(), 0)).toEqual(['create'])
     expect(allowed(new Acl().append(0, create('write')), 0)).toEqual([])
+  })
+
+  it('a deleted document only lets members leave or replace their key, and an admin undelete it', () => {
+    const acl = team().append(ADMIN, invite(4, 'admin')).append(ADMIN, DELETE)
+
+    expect([ADMIN, WRITER, INVITATION, 4].map((signer) => allowed(acl, signer))).toEqual([
+      ['replace', 'undelete'],
+      ['replace', 'leave'],
+      [],
+      [],
+    ])
+  })
+
+  it("a room's document gets no individual members, and its groups change nothing", () => {
+    expect(allowed(room(), ADMIN)).toEqual(['replace', 'group', 'delete'])
+    expect(allowed(room(), WRITER)).toEqual([])
   })
 
   it('an entry must follow the last one, and have no trailing bytes', () => {
@@ -222,6 +258,95 @@ describe('invitations and additions', () => {
   it('an ACL has at most 20,000 slots over its lifetime', () => {
     expect(padded(19_999, 0)).toEqual([true, true, true, true])
     expect(padded(20_000, 0)).toEqual([false, false, false, false])
+  })
+})
+
+describe('a slot', () => {
+  it('belongs to a member, an invitation, a group or a password', () => {
+    const acls = [team(), room(), new Acl().append(0, create('write'))]
+
+    expect(acls.map(({ slots }) => slots.map(slotKind))).toEqual([
+      ['member', 'member', 'member', 'invitation'],
+      ['member', 'group'],
+      ['password'],
+    ])
+  })
+
+  it('is active until an entry ends it', () => {
+    const acl = team().append(WRITER, LEAVE)
+    const endings = acl.slots.map((slot) => acl.endingEntryOf(slot)?.kind)
+
+    expect([ADMIN, WRITER, 99].map((slot) => acl.isActive(slot))).toEqual([true, false, false])
+    expect(endings).toEqual([undefined, 'leave', undefined, undefined])
+  })
+
+  it("of an invitation expires by its admin's clock", () => {
+    expect(invitationExpiresAtMs({ by: ADMIN, atSeconds: 9 })).toBe(9_000 + INVITATION_LIFETIME_MS)
+  })
+})
+
+describe('a group', () => {
+  it('needs a role and an id of its own, and a document without individual members', () => {
+    const drafts = [group(9, 'read'), group(9, 'write'), group(WRITER, 'read')]
+    const individuals = new Acl().append(ADMIN, create('admin')).append(ADMIN, add(WRITER, 'write'))
+
+    expect(drafts.map((draft) => room().accepts(ADMIN, draft))).toEqual([true, false, false])
+    expect(individuals.accepts(ADMIN, group(9, 'read'))).toBe(false)
+  })
+
+  it.each([19_999, 20_000])('counts against the limit of slots, after %i of them', (length) => {
+    const acl = room()
+    const ended = { ...(acl.slots[WRITER] as AclSlot), until: 0 }
+    acl.slots.push(...Array(length - acl.slots.length).fill(ended))
+
+    expect(acl.accepts(ADMIN, group(9, 'read'))).toBe(length < 20_000)
+  })
+})
+
+describe('a deletion', () => {
+  it('lasts until it is undone, even if members leave or replace their key', () => {
+    const acl = team().append(ADMIN, DELETE).append(READER, LEAVE).append(WRITER, replace(9))
+    expect(acl.deletion).toBe(acl.entries[4])
+    expect([acl.append(ADMIN, UNDELETE).isDeleted, new Acl().isDeleted]).toEqual([false, false])
+  })
+
+  it('can be made 100 times', () => {
+    const acl = team()
+    for (let count = 0; count < 100; count++) {
+      acl.append(ADMIN, DELETE).append(ADMIN, UNDELETE)
+    }
+
+    expect(acl.accepts(ADMIN, DELETE)).toBe(false)
+  })
+})
+
+describe('key envelopes', () => {
+  const envelope = Uint8Array.of(1)
+  const missing = (acl: Acl) => acl.missingEnvelopes.map(({ entryIndex }) => entryIndex)
+
+  it('are missing until their entry gets them, or a rotation makes them obsolete', () => {
+    const acl = team()
+    acl.setEnvelopes(1, [envelope])
+    expect([missing(acl), acl.envelopesCompleteUpTo]).toEqual([[2, 3], 2])
+
+    acl.rotate(WRITER).setEnvelopes(4, [envelope, envelope, envelope])
+    expect([missing(acl), acl.envelopesCompleteUpTo]).toEqual([[], 5])
+    expect(acl.envelopeAt({ epoch: 1, entryIndex: 5, index: 0, hash: ZERO_HASH })).toBeUndefined()
+  })
+
+  it('are dropped by a rotation, so that their entries must be stored again', () => {
+    const acl = team()
+    function toStore(draft: Draft) {
+      const entry = { ...acl.entry(ADMIN, draft), envelopes: [envelope] }
+      const changed = acl.apply(entry, acl.planChange(entry)!)
+      return changed.map(({ version, envelopes }) => [version, envelopes.length])
+    }
+
+    expect(toStore(add(9, 'read'))).toEqual([[4, 1]])
+    expect(toStore(acl.removal([WRITER]))).toEqual([
+      [4, 0],
+      [5, 1],
+    ])
   })
 })
 
@@ -327,7 +452,7 @@ describe('rewinding', () => {
   it('undoes the later entries, and no others', () => {
     const earlier = () => team().append(READER, LEAVE).append(ADMIN, add(WRITER, 'admin'))
     const acl = earlier().append(INVITATION, join(9))
-    expect([acl.rewind(6), acl.rewind(6)]).toEqual([true, false])
+    expect([acl.rewind(6), acl.rewind(6), acl.rewind(99)]).toEqual([true, false, false])
     expect(acl).toEqual(earlier())
   })
 

@@ -6,7 +6,11 @@ import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'
-import { EpochKeys, openEpochs } from '../../../../protocol/features/documents/crypto/keys.ts'
+import {
+  EpochKeys,
+  openEpochs,
+  presenceUse,
+} from '../../../../protocol/features/documents/crypto/keys.ts'
 import {
   memberKeys,
   memberRecord,
@@ -64,6 +68,26 @@ it("a member who was added directly needs its identity's published key", async (
       loadPublishedKeyPair: async () => published,
     }),
   ).toHaveLength(1)
+})
+
+it('a member has no keys while its envelope is missing', async () => {
+  const { member, slot, acl } = await writerWith(await newKeys(), 0)
+  acl.setEnvelopes(0, [])
+  expect(await openEpochs(suite, acl, slot, member)).toEqual([])
+})
+
+it("a member that has an identity signs with the identity's key", async () => {
+  const { id, key } = await memberKeys(suite, suite.random(32))
+  const member = await memberKeys(suite, suite.random(32), { id, key })
+  expect(member.key).toBe(key)
+})
+
+it("a presence cannot be passed off as another peer's", async () => {
+  const keys = await newKeys()
+  const sealed = await keys.seal(presenceUse('ada'), update)
+
+  expect(await keys.open(presenceUse('ada'), sealed)).toEqual(update)
+  expect(await keys.open(presenceUse('eve'), sealed)).toBeUndefined()
 })
 
 it('a reader refuses a live edit if the platform cannot verify its signature', async () => {

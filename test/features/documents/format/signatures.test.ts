@@ -54,9 +54,9 @@ function document(documentId = id) {
   }
 
   const accepts = async (entry: LogEntry) => (await signatures.verifyChange(entry)) !== undefined
-  const append = async (entry: LogEntry) =>
-    acl.apply(entry, (await signatures.verifyChange(entry))!)
-  return { signatures, sign, accepts, append }
+  const append = async (entry: LogEntry, run?: LogEntry[]) =>
+    acl.apply(entry, (await signatures.verifyChange(entry, run))!)
+  return { acl, signatures, sign, accepts, append }
 }
 
 const creation = (record: MemberRecord, salt = SALT) => [ADMIN, encodeMemberRecord(record), salt]
@@ -195,6 +195,44 @@ it("accepts an unsigned change only if the same admin's next change covers it", 
   }
 })
 
+it('accepts the later entries of a run only if they were verified with it', async () => {
+  const { sign, append, signatures } = document()
+  await append(await sign(ada, 0, 'create', creation(ada.record)))
+
+  const signed = await sign(ada, 0, 'invite', invitation(bob.record))
+  const first = { ...signed, signature: NO_BYTES }
+  const second = await signatures.sign(ada.key, {
+    ...signed,
+    version: 2,
+    previous: first.hash,
+    body: concat(invitation(eve.record)),
+  })
+  const run = [first, second]
+
+  // Only the last entry of a run has a signature.
+  expect(await signatures.verifyChange(signed, [signed, second])).toBeUndefined()
+  await append(first, run)
+
+  const forged = await sign(eve, 0, 'invite', invitation(newcomer.record))
+  expect(await signatures.verifyChange(forged, run)).toBeUndefined()
+  expect(await signatures.verifyChange(second, run)).toBeDefined()
+})
+
+it("accepts a group on its admin's word", async () => {
+  const { sign, accepts, append } = document()
+  await append(await sign(ada, 0, 'create', creation(ada.record)))
+  expect(await accepts(await sign(ada, 0, 'group', addition(READ, bob.record)))).toBe(true)
+})
+
+it('takes the envelopes that an entry lacks from a second copy, if they were signed', async () => {
+  const supplies = (index: number, envelopes: Uint8Array[]) =>
+    team.signatures.suppliesMissingEnvelopes({ ...team.acl.entries[index]!, envelopes })
+
+  expect(await supplies(1, [ENVELOPE])).toBe(true)
+  expect(await supplies(1, [ENVELOPE.with(0, 1)])).toBe(false)
+  expect([await supplies(0, [ENVELOPE]), await supplies(0, [])]).toEqual([false, false])
+})
+
 it('accepts only the envelopes that were signed, and one for each recipient', async () => {
   const { sign, accepts, signatures } = team
   const body = invitation(newcomer.record)
@@ -206,6 +244,7 @@ it('accepts only the envelopes that were signed, and one for each recipient', as
   const padded = await sign(ada, 0, 'invite', body.with(3, await suite.hash.sha256(...envelopes)))
   expect(await accepts({ ...padded, envelopes })).toBe(false)
   expect(await accepts({ ...(await sign(bob, 1, 'leave')), envelopes })).toBe(false)
+  expect(await accepts({ ...(await sign(bob, 1, 'leave')), envelopes: [ENVELOPE] })).toBe(false)
   expect(await signatures.verifyLogEntries([{ ...(await sign(bob, 1, 'edit')), envelopes }])).toBe(
     false,
   )
