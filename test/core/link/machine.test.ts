@@ -425,12 +425,14 @@ it("sends not another byte of a room's withdrawn messages, and delivers the othe
 
 it('ends a partly sent message only if its own room is withdrawn', () => {
   const pair = new Pair()
-  let fragmentsMax = 1
-  const gate = () => pair.fragments.length < fragmentsMax
+  let allowedFragments = 1
+  const gate = () => allowedFragments-- > 0
   pair.send(150_000, { room: 'vault', gate })
   pair.send(150_000, { room: 'lobby', gate })
 
-  for (fragmentsMax of [2, 10, 10]) {
+  // The first in the queue is the vault's message, then the lobby's, and then none.
+  for (const allowed of [1, 10, 10]) {
+    allowedFragments = allowed
     pair.dispatch(pair.a, { kind: 'withdraw', rooms: ['vault'] })
   }
 
