@@ -46,7 +46,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'workers/routing/route-access.ts',
       'workers/core/sockets.ts leaseRoute',
       'workers/core/access/admin-token.ts refuseUnlessAdmin isAdminToken isViewOpen',
-      'workers/bootstrap/authentication.ts authenticateRequest authenticate',
+      'workers/bootstrap/authentication.ts authenticateRequest authenticateSocket authenticate',
       'client/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
@@ -127,7 +127,9 @@ export function rangesOf(entry: string): string[] {
   }
 
   return names.map((name) => {
-    const found = new RegExp(`^( {0,2})(?:[a-z]+ )*${name}[(<].*\\n[^]*?^\\1}$`, 'm').exec(source)
+    // Other words before the name, such as `return`, would make it a call.
+    const start = `^( {0,2})(?:(?:export|static|async|function) )*${name}[(<]`
+    const found = new RegExp(`${start}.*\\n[^]*?^\\1}$`, 'm').exec(source)
     if (found === null) {
       throw new Error(`${path} has no function ${name}`)
     }

@@ -8,12 +8,14 @@ import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { WAITING_ROOM_PREFIX } from '../../../protocol/core/access/login.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   DENIED,
   PASS_SUBPROTOCOL_PREFIX,
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join-request.ts'
 import { isAdminToken } from '../../../workers/core/access/admin-token.ts'
 import {
   accessMode,
@@ -217,6 +219,31 @@ describe('a route for peers', () => {
     }
     expect(await outcomeOf({}, socket)).toBe(200)
     expect(await outcomeOf({ owner: () => new Uint8Array(32) }, socket)).toBe('403 pass-foreign')
+  })
+
+  it("needs our version for a socket, and a join of the pass's owner for a room's", async () => {
+    const pass = await passFor(ada)
+    const fields = { version: WIRE_VERSION, hello: NO_BYTES, metadata: NO_BYTES }
+    const joinOf = (peer: Uint8Array, sessionBytes = 16) =>
+      joinSubprotocols({ ...fields, peer, session: new Uint8Array(sessionBytes) }, pass)
+    const offer = (url: string, subprotocols: string[]) =>
+      outcomeOf(
+        {},
+        {
+          url,
+          route: { responses: { 101: { description: '' } } },
+          headers: { 'Sec-WebSocket-Protocol': subprotocols.join(', ') },
+        },
+      )
+
+    for (const url of ['/', '/lobby']) {
+      expect(await offer(url, joinOf(ada))).toBe(200)
+      expect(await offer(url, joinOf(ada).slice(1))).toBe('400 version-mismatch')
+      expect(await offer(url, joinOf(ada, 15))).toBe('400 bad-request')
+      expect(await offer(url, joinOf(ada).slice(0, 2))).toBe('401 pass-malformed')
+    }
+
+    expect(await offer('/lobby', joinOf(new Uint8Array(32)))).toBe('403 pass-foreign')
   })
 
   it('refuses a token on an open edge, even an empty one on a route for anonymous callers', async () => {
@@ -442,8 +469,8 @@ describe('on a closed edge', () => {
     const route = leaseRoute(socket, () => ({ renewLease }))
     expect(await outcomeOf({}, { route, bearer: await passFor(ada) })).toBe(204)
     expect(renewLease).not.toHaveBeenCalled()
-    const { lease } = await asUser({}, '', {}, { route, url: '/?lease=id' })
-    expect(renewLease.mock.calls).toEqual([['id', lease]])
+    const { outcome, lease } = await asUser({}, '', {}, { route, url: '/?lease=id' })
+    expect([outcome, renewLease.mock.calls]).toEqual([204, [['id', lease]]])
     renewLease.mockResolvedValueOnce(false)
     expect((await asUser({}, '', {}, { route })).outcome).toBe('403 token-expired')
     expect((await asUser({}, '', {}, { route: leaseRoute(socket, () => undefined) })).outcome).toBe(

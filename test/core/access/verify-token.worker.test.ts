@@ -177,9 +177,9 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
   })
 
-  it('logs why a download failed', async () => {
+  it.each(['down', null])('logs why a download failed, whose body is %j', async (body) => {
     const log = vi.spyOn(console, 'log').mockImplementation(() => {})
-    published = 'down'
+    download.mockResolvedValue(new Response(body, { status: 503 }))
 
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
     expect(JSON.stringify(log.mock.calls)).toMatch(/TOKEN_JWKS_URL.*status 503/)
