@@ -2,8 +2,10 @@
 // keys from it.
 
 import { describe, expect, it } from 'vitest'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { INTRODUCTION_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
+import { INTRODUCTION_PSK } from '../../../protocol/mail/crypto/labels.ts'
 import { isErased, watchSecrets } from '../../core/crypto/erasure.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { pairOf } from './correspondents.ts'
@@ -63,4 +65,24 @@ describe.each([true, false])('with a one-time prekey: %s', (oneTime) => {
     ).toBe('(unopened)')
     expect(used.map(isErased)).toEqual(new Array(4).fill(true))
   })
+})
+
+it("the recipient erases the pre-shared key of a first message's introduction", async () => {
+  const base = await suiteOf('native')
+  const keys: Uint8Array[] = []
+  const expand: Suite['hash']['expand'] = async (secret, info, length) => {
+    const key = await base.hash.expand(secret, info, length)
+    if (equalBytes(info, INTRODUCTION_PSK)) {
+      keys.push(key)
+    }
+
+    return key
+  }
+
+  const { alice, bob } = await pairOf({ ...base, hash: { ...base.hash, expand } })
+  const envelope = await alice.writes(bob, 'first')
+  keys.length = 0 // The sender needs its key for as long as it repeats the introduction.
+
+  expect(await bob.reads(envelope)).toBe('first')
+  expect(keys.map(isErased)).toEqual([true])
 })

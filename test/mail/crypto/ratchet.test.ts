@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { closeChain, receivingKey } from '../../../protocol/mail/crypto/ratchet.ts'
+import { closeChain, type ReceivingStep, receivingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import type { ReceivingChain } from '../../../protocol/mail/crypto/session.ts'
 import {
   MAIL_GAP_MAX,
@@ -30,6 +30,17 @@ it('a chain skips at most MAIL_GAP_MAX messages, whether it advances or closes',
   expect(await receivingKey(hash, chain, last + 1, 0)).toBe('too-far')
   expect((await closedAt(last)).skipped).toHaveLength(MAIL_SKIPPED_KEYS_MAX)
   expect(await closedAt(last + 1)).toBe('too-far')
+})
+
+it('a gap that is too long to keep all of its keys leads to the same key as shorter ones', async () => {
+  // This hash also depends on the label.
+  const expand = async (key: Uint8Array, info: Uint8Array) => Uint8Array.of(key[0]! + info.length)
+  const advance = async (from: ReceivingChain, number: number) =>
+    (await receivingKey({ ...hash, expand }, from, number, 0)) as ReceivingStep
+
+  const number = chain.nextNumber + MAIL_SKIPPED_KEYS_MAX + 1
+  const { messageKey } = await advance((await advance(chain, 500)).chain, number)
+  expect((await advance(chain, number)).messageKey).toEqual(messageKey)
 })
 
 it('a closed chain has no key for later messages, and cannot be extended', async () => {
