@@ -353,7 +353,9 @@ describe('on a closed edge', () => {
     const grant = { userId: 'ada', issuedAtMs: 1 }
     const features = [{ name: 'users', checkRevocation: async () => REVOKED }]
 
-    expect((await asUser({}, '', {}, { variables: { features } })).outcome).toBe('403 token-expired')
+    expect((await asUser({}, '', {}, { variables: { features } })).outcome).toBe(
+      '403 token-expired',
+    )
     expect((await asUser({}, '', {}, { variables: { grant } })).lease?.grant).toEqual(grant)
     expect((await asUser({})).lease).not.toHaveProperty('grant')
   })

@@ -378,7 +378,12 @@ describe('an acknowledgement', () => {
 
 it('keeps no view of a packet, which would hold all of it in memory', () => {
   const pair = new Pair()
-  const parts = [fragment(0, 'first'), fragment(2, 'only'), fragment(1, 'last'), fragment(3, 'only')]
+  const parts = [
+    fragment(0, 'first'),
+    fragment(2, 'only'),
+    fragment(1, 'last'),
+    fragment(3, 'only'),
+  ]
 
   for (const part of parts) {
     pair.forge({ ...part, data: Uint8Array.of(part.number) }).fill(0xff)

@@ -3,7 +3,11 @@
 
 import { expect, it } from 'vitest'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { closeChain, type ReceivingStep, receivingKey } from '../../../protocol/mail/crypto/ratchet.ts'
+import {
+  closeChain,
+  type ReceivingStep,
+  receivingKey,
+} from '../../../protocol/mail/crypto/ratchet.ts'
 import type { ReceivingChain } from '../../../protocol/mail/crypto/session.ts'
 import {
   MAIL_GAP_MAX,
