@@ -225,8 +225,11 @@ it("accepts a group on its admin's word", async () => {
 })
 
 it('takes the envelopes that an entry lacks from a second copy, if they were signed', async () => {
+  const { acl, sign, append, signatures } = document()
+  await append(await sign(ada, 0, 'create', creation(ada.record)))
+  await append(await sign(ada, 0, 'add', addition(WRITE, bob.record, bob.proof)))
   const supplies = (index: number, envelopes: Uint8Array[]) =>
-    team.signatures.suppliesMissingEnvelopes({ ...team.acl.entries[index]!, envelopes })
+    signatures.suppliesMissingEnvelopes({ ...acl.entries[index]!, envelopes })
 
   expect(await supplies(1, [ENVELOPE])).toBe(true)
   expect(await supplies(1, [ENVELOPE.with(0, 1)])).toBe(false)
