@@ -42,11 +42,11 @@ export const AREAS: Readonly<Record<string, Area>> = {
   access: {
     mutate: [
       ...within('protocol/core/access', 'access.ts', 'lease.ts'),
-      'workers/core/access/authorization.ts',
+      ...within('workers/core/access', 'authorization.ts', 'credentials.ts'),
       'workers/routing/route-access.ts',
       'workers/core/sockets.ts leaseRoute',
       'workers/core/access/admin-token.ts refuseUnlessAdmin isAdminToken isViewOpen',
-      'workers/bootstrap/authentication.ts authenticateRequest authenticate',
+      'workers/bootstrap/authentication.ts authenticateRequest authenticateSocket authenticate',
       'client/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
@@ -60,7 +60,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'keys.ts',
       'pass-secret.ts',
     ),
-    tests: ['test/core/admission/{golden,refusals,terms,difficulty}.test.ts'],
+    tests: ['test/core/admission/{golden,refusals,ephemeral,terms,difficulty}.test.ts'],
   },
   documents: {
     mutate: within(
@@ -127,7 +127,9 @@ export function rangesOf(entry: string): string[] {
   }
 
   return names.map((name) => {
-    const found = new RegExp(`^( {0,2})(?:[a-z]+ )*${name}[(<].*\\n[^]*?^\\1}$`, 'm').exec(source)
+    // Other words before the name, such as `return`, would make it a call.
+    const start = `^( {0,2})(?:(?:export|static|async|function) )*${name}[(<]`
+    const found = new RegExp(`${start}.*\\n[^]*?^\\1}$`, 'm').exec(source)
     if (found === null) {
       throw new Error(`${path} has no function ${name}`)
     }

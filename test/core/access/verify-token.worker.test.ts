@@ -16,6 +16,10 @@ const ACCEPTED = { expiresAt: new Date(exp * 1_000) }
 const INVALID = expect.stringContaining('it must be a JWT')
 const OTHER_AUDIENCE = expect.stringContaining('another audience')
 
+// The log is rate-limited, so a test that may write to it runs a day after the one before.
+let days = 0
+const nextDayMs = () => 2e12 + days++ * 86_400_000
+
 const verify = async (
   token: Promise<string> | string | undefined,
   raw: object = { TOKEN_SECRET },
@@ -59,6 +63,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     expect(await verify(signed({ rooms: 'a' }))).toBe(
       'invalid token: rooms must be a list of strings',
     )
+    expect(await verify(signed({ loggedInAt: '1' }))).toContain('loggedInAt must be')
   })
 
   it("needs no audience, but must not have another application's", async () => {
@@ -75,9 +80,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     const token = await signed({})
     const log = vi.spyOn(console, 'log').mockReturnValue()
     onTestFinished(() => void vi.restoreAllMocks())
-
-    // The log is rate-limited, and earlier tests in this process may have used it up for a while.
-    vi.spyOn(Date, 'now').mockReturnValue(1.9e12)
+    vi.spyOn(Date, 'now').mockReturnValue(nextDayMs())
 
     expect(await verify('a.b.c')).toEqual(INVALID)
     vi.spyOn(crypto.subtle, 'importKey').mockRejectedValue(new Error('unsupported key'))
@@ -110,7 +113,7 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
   const download = vi.fn<typeof fetch>()
 
   beforeEach(() => {
-    nowMs = 2e12
+    nowMs = nextDayMs()
     published = [first.jwk]
     raw = { TOKEN_JWKS_URL: `https://login.example/${crypto.randomUUID()}` }
     download.mockReset()
@@ -174,12 +177,9 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
   })
 
-  it('logs why a download failed', async () => {
+  it.each(['down', null])('logs why a download failed, whose body is %j', async (body) => {
     const log = vi.spyOn(console, 'log').mockImplementation(() => {})
-    published = 'down'
-
-    // The log is rate-limited, and earlier tests have written to it at later times.
-    nowMs += 86_400_000
+    download.mockResolvedValue(new Response(body, { status: 503 }))
 
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
     expect(JSON.stringify(log.mock.calls)).toMatch(/TOKEN_JWKS_URL.*status 503/)
