@@ -1,7 +1,7 @@
 // Opens a client inside a Durable Object, where there is no browser storage and no network. It is
 // the counterpart of create-client.ts for the backend (server/member/). No page ever loads it.
 
-import { utf8 } from '../protocol/core/base/bytes.ts'
+import { utf8 } from '../protocol/core/base/formats/bytes.ts'
 import { identityFromRoot } from '../protocol/core/identity/root-key.ts'
 import { wipeSecrets } from '../protocol/core/identity/storage/identity-record.ts'
 import type { Waypost } from './core/api.ts'

@@ -1,6 +1,6 @@
 // Maps the URL fragment to one of the dashboard's pages.
 
-import { unlessThrown } from '../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../protocol/core/base/formats/parsing.ts'
 
 /** What the shell passes to the `Page` component of each page. */
 export interface PageProps {

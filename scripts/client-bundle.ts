@@ -19,9 +19,9 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
  */
 const SHARED_WITH_SERVER = [
   'access/server-user.ts',
-  'base/basic-codecs.ts',
-  'base/cbor.ts',
-  'base/encoding.ts',
+  'base/formats/basic-codecs.ts',
+  'base/formats/cbor.ts',
+  'base/formats/encoding.ts',
   'base/errors.ts',
   'base/names.ts',
   'base/promises.ts',

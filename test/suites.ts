@@ -17,7 +17,12 @@ import { root, withForwardSlashes } from '../scripts/paths.ts'
 const WITH_REAL_PARTS = ['*.{browser,build,client,edge,faults,recipes}']
 
 /** These test the documentation, the repository and the tests' own tools, and not the product. */
-const TOOLING = ['project/{docs,repository}/*', 'support/released', 'faults/check', 'simulator.sim']
+const TOOLING = [
+  'project/{docs,repository}/*',
+  'support/released',
+  'faults/history/check',
+  'simulator.sim',
+]
 
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const SLOW = [

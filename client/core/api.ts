@@ -1,8 +1,8 @@
 // The public API, as applications see it. The files in api/ declare and document it.
 
+export type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 export type { DeclaredPresence, Fields } from '../../protocol/core/base/declarations.ts'
 export type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
-export type { Priority } from '../../protocol/core/base/priority-queue.ts'
 export type { Channel, ChannelEvents, ChannelOptions, RoomChannel, Schema } from './api/channels.ts'
 export type {
   ClientEvents,

@@ -4,7 +4,7 @@
 // An application's message comes with a `Handling`, through which we `accept` or `reject` it, and
 // `finish` it once the sender may send more. `client.dropped` counts a discarded message.
 
-import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
+import { tryDecode } from '../../protocol/core/base/formats/basic-codecs.ts'
 import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {

@@ -2,7 +2,7 @@
 // itself as a provider under an address derived from each capability, so that others can search by
 // capability. Both are renewed for as long as the client is open.
 
-import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import { equalBytes, utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {

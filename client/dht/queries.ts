@@ -7,8 +7,8 @@
 // than `ok` or `nothing` makes the read throw. `#write` describes how the result of a write is
 // chosen.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
 import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

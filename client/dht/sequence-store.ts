@@ -7,9 +7,9 @@
 // version byte and a list of entries, with the most recently used last. An entry is a record's key
 // (32 bytes) and its sequence number (8 bytes).
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import * as t from '../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
+import * as t from '../../protocol/core/base/formats/codec.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'

@@ -1,10 +1,10 @@
 // Publishes and resolves names and announcements. Each new version of a record has a higher
 // sequence number, which lets a reader reject a version older than one it has already seen.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Signer } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'

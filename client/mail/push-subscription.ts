@@ -2,7 +2,7 @@
 // replaced.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import {
   type EdgeAccess,
   type EdgeRequest,

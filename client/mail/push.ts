@@ -2,8 +2,8 @@
 // pages is open. index.ts documents the two calls.
 
 import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { parseEdgeError, parseJsonBody } from '../../protocol/core/edge/error-response.ts'
 import {

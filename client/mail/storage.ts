@@ -14,7 +14,7 @@
 // Storage is authenticated, so a record that cannot be parsed must come from another version, and
 // is ignored.
 
-import * as t from '../../protocol/core/base/codec.ts'
+import * as t from '../../protocol/core/base/formats/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
 import {

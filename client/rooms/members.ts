@@ -2,7 +2,7 @@
 // room-view.ts keeps them up to date.
 
 import { isServerUser } from '../../protocol/core/access/server-user.ts'
-import type { Priority } from '../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 import { withPresence } from '../../protocol/core/channels/messages.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {

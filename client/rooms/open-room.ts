@@ -6,9 +6,9 @@
 // As the owner of the room's channels, it also finds the recipients of each message, and chooses
 // how that travels: to our own listeners, unreliably, or in order through room-transport.ts.
 
-import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { encode } from '../../protocol/core/base/formats/basic-codecs.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'

@@ -8,7 +8,7 @@
 // The proof covers the member's connection key. Whoever replays it therefore cannot sign a card for
 // that member, even with its stolen persistent identity, and gets no link either.
 
-import { concat } from '../../protocol/core/base/bytes.ts'
+import { concat } from '../../protocol/core/base/formats/bytes.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { PROOF_BYTES, passwordTag, prove } from '../../protocol/core/crypto/password-proofs.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'

@@ -8,12 +8,12 @@
 // 3. The sender's inbox holds it until its turn.
 // 4. The view holds it until the application has had the sender's `join`, and then delivers it.
 
-import * as t from '../../protocol/core/base/basic-codecs.ts'
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { concat } from '../../protocol/core/base/bytes.ts'
-import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { interruptedError, WaypostError } from '../../protocol/core/base/errors.ts'
+import * as t from '../../protocol/core/base/formats/basic-codecs.ts'
+import { concat } from '../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { type PresenceUpdate, withPosition } from '../../protocol/core/channels/messages.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'

@@ -1,7 +1,7 @@
 // JSON requests to the edge that serves this dashboard. The dashboard and the edge are deployed
 // together, so responses are not validated at runtime.
 
-import { unlessThrown } from '../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { duration } from '../format.ts'
 import { Store } from '../ui/store.ts'
 import { sanitize } from '../untrusted-text.ts'

@@ -2,7 +2,7 @@
 // remove it.
 
 import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
-import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import type { QueueDepth } from '../../protocol/features/monitoring/condition.ts'
 import { BanControls } from '../admin/blacklist/ban-controls.tsx'
 import { adminToken } from '../edge/request.ts'

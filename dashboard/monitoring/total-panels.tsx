@@ -1,7 +1,7 @@
 // The panels that show a network's totals: its status, its history, its queues and its refusals.
 
 import { useLayoutEffect } from 'hono/jsx/dom'
-import { PRIORITIES, type Priority } from '../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 import { checkHealth } from '../edge/health.ts'
 import { type EdgeResource, type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import {

@@ -3,7 +3,7 @@
 // A failure can repeat with every request, for example while the trace collector is down. Each
 // problem therefore has its own rate limit, so that a frequent one cannot hide the others.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { RateLimiter } from '../../protocol/core/base/token-bucket.ts'
 import { LOG_LINES_BURST, LOG_LINES_PER_SECOND } from '../../protocol/core/edge/trace.ts'
 

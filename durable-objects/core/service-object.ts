@@ -5,7 +5,7 @@
 
 import { SECRET_LENGTH_MIN } from '../../protocol/core/admission/keys.ts'
 import type { PassSecretService } from '../../protocol/core/admission/pass-secret.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'

@@ -4,7 +4,7 @@
 // network. The platform delays each response until earlier writes are durable, so no approved
 // charge is lost in a restart.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import {
   type BudgetService,

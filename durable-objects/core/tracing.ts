@@ -1,7 +1,7 @@
 // Exports the trace spans that Durable Objects record themselves, such as the span of accepting a
 // socket. RPC calls are traced by the Worker instead, through `EdgeObject.timed`.
 
-import { parseJsonFields } from '../../protocol/core/base/parsing.ts'
+import { parseJsonFields } from '../../protocol/core/base/formats/parsing.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import {
   exportRequest,

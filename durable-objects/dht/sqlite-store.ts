@@ -3,7 +3,7 @@
 // The first write creates the tables, and until then the shard is empty.
 
 import { asc, sum } from 'drizzle-orm'
-import * as t from '../../protocol/core/base/codec.ts'
+import * as t from '../../protocol/core/base/formats/codec.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
 import {

@@ -6,7 +6,7 @@
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'

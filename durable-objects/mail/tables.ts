@@ -2,7 +2,7 @@
 // connection, and stores what the owner keeps there.
 
 import { desc, eq, gt, lt, sql } from 'drizzle-orm'
-import * as t from '../../protocol/core/base/codec.ts'
+import * as t from '../../protocol/core/base/formats/codec.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import type {
   AccessRules,

@@ -2,7 +2,7 @@
 // Providers choose the creation time and lifetime of their own entries, so the selection must not
 // favour newer or longer-lived entries.
 
-import { shuffled } from '../core/base/collections.ts'
+import { shuffled } from '../core/base/containers/collections.ts'
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
 

@@ -2,7 +2,7 @@
 // from their shards. Values are immutable and stay until they expire. Signed records can be
 // replaced, so they are cached for only a few seconds.
 
-import { toMapKey } from '../core/base/encoding.ts'
+import { toMapKey } from '../core/base/formats/encoding.ts'
 import { VALUE_TAG } from './records/record.ts'
 import type { DhtAnswer, Key } from './types.ts'
 

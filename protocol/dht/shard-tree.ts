@@ -1,7 +1,7 @@
 // Tracks how the DHT's shards have split. Each shard knows the splits below it, and callers learn
 // them from its redirects.
 
-import { BoundedMap } from '../core/base/bounded-map.ts'
+import { BoundedMap } from '../core/base/containers/bounded-map.ts'
 import { bitAt, leadingBits, ROOTS, rootPrefix } from './key-space.ts'
 import type { ShardSite } from './sites.ts'
 import type { Key, Moved } from './types.ts'

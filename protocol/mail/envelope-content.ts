@@ -1,7 +1,7 @@
 // Defines what an envelope contains once it is decrypted: an acknowledgement, or a part of a
 // message. README.md shows the layouts.
 
-import * as t from '../core/base/codec.ts'
+import * as t from '../core/base/formats/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { priorityCodec } from './frames.ts'
 import { ACCESS_KEY_BYTES, ACK_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'

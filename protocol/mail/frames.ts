@@ -1,9 +1,9 @@
 // The frames on the WebSocket over which an owner reads envelopes from its mailbox.
 // mailbox/README.md shows the bytes.
 
-import * as t from '../core/base/codec.ts'
-import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
-import { PRIORITIES } from '../core/base/priority-queue.ts'
+import { PRIORITIES } from '../core/base/containers/priority-queue.ts'
+import * as t from '../core/base/formats/codec.ts'
+import { fromBase64url, toBase64url } from '../core/base/formats/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registry.ts'
 import { type SubprotocolHeader, valuesWithPrefix } from '../core/wire/subprotocols.ts'
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'

@@ -15,9 +15,9 @@
 //    Envelopes beyond the limit are dropped, and the client reconnects to get them again once it
 //    has room.
 
-import { BoundedMap } from '../core/base/bounded-map.ts'
+import { BoundedMap } from '../core/base/containers/bounded-map.ts'
 import type { DropReason } from '../core/base/drops.ts'
-import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../core/base/formats/encoding.ts'
 import { trySplitFrames } from '../core/wire/batch.ts'
 import { type ClientFrame, encode, tryDecode } from '../core/wire/client-frames.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'

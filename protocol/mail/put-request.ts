@@ -2,7 +2,7 @@
 // mailbox/README.md shows the bytes.
 
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/limits.ts'
-import * as t from '../core/base/codec.ts'
+import * as t from '../core/base/formats/codec.ts'
 import { priorityCodec } from './frames.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from './limits.ts'
 

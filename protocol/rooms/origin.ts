@@ -3,7 +3,7 @@
 // neighbours. The edge writes the origin in front of the member's metadata, so a member cannot
 // forge it.
 
-import { Reader, Writer } from '../core/base/bytes.ts'
+import { Reader, Writer } from '../core/base/formats/bytes.ts'
 import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import type { RosterMember } from '../core/wire/frames.ts'
 

@@ -6,7 +6,7 @@
 // frame. It then forwards the frame to the room, in a header that only the Worker can set, so the
 // room never has to trust the client.
 
-import { fromBase64url } from '../core/base/encoding.ts'
+import { fromBase64url } from '../core/base/formats/encoding.ts'
 import {
   JOIN_SUBPROTOCOL_PREFIX,
   PASS_SUBPROTOCOL_PREFIX,

@@ -5,9 +5,9 @@ import { decompress } from '../../client/core/base/deflate.ts'
 import { parseOffer } from '../../client/core/channels/files/offer.ts'
 import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
-import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../protocol/core/base/parsing.ts'
+import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/formats/cbor.ts'
+import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
+import { parseJsonFields } from '../../protocol/core/base/formats/parsing.ts'
 import {
   decodeMessage,
   isForAllEndpoints,
@@ -56,12 +56,12 @@ export const decoders: Decoders = {
   'protocol/core/wire/signal-frames.ts': { tryDecodeSignal },
   'protocol/core/wire/batch.ts': { splitFrames },
   'protocol/core/wire/feature-message.ts': { tryDecodeFeatureMessage },
-  'protocol/core/base/cbor.ts': {
+  'protocol/core/base/formats/cbor.ts': {
     decodeCbor: roundTrip(decodeCbor, (values) => encodeCbor(values, 'value')),
     tryDecodeCbor,
   },
-  'protocol/core/base/encoding.ts': { fromBase64url: ofText(fromBase64url) },
-  'protocol/core/base/parsing.ts': { parseJsonFields: ofText(parseJsonFields) },
+  'protocol/core/base/formats/encoding.ts': { fromBase64url: ofText(fromBase64url) },
+  'protocol/core/base/formats/parsing.ts': { parseJsonFields: ofText(parseJsonFields) },
   'protocol/core/admission/challenge.ts': { readChallenge },
   'protocol/core/edge/bootstrap.ts': {
     parseIceServers: ofJson(parseIceServers),

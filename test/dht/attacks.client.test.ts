@@ -3,7 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { BLOCK_CHUNK_BYTES } from '../../client/dht/content/unixfs.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/block-exchange/machine.ts'
 import { codeOf, newRoom } from '../support/clients/clients.ts'
 import { reportOf } from '../support/clients/report.ts'

@@ -8,11 +8,11 @@ import { identitiesIn } from '../../client/node.ts'
 import { dist } from '../../scripts/paths.ts'
 import { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import { type EdgeVars, LocalEdge } from '../support/servers/local-edge.ts'
-import { Actor, type ActorOptions } from './actor.ts'
-import type { ClientName, ClusterEvent } from './events.ts'
-import { record } from './history.ts'
+import { Actor, type ActorOptions } from './clients/actor.ts'
+import type { Snapshot } from './clients/workload.ts'
+import type { ClientName, ClusterEvent } from './history/events.ts'
+import { record } from './history/history.ts'
 import { SelfHostedEdge } from './self-hosted.ts'
-import type { Snapshot } from './workload.ts'
 
 export interface ClusterOptions {
   /** The number of edges, which defaults to 1. All clients list the edges in the same order. */

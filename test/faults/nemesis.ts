@@ -4,7 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FlakyProxy } from '../support/network/flaky-proxy.ts'
-import type { Actor } from './actor.ts'
+import type { Actor } from './clients/actor.ts'
 import type { Cluster } from './cluster.ts'
 import { Random } from './payloads.ts'
 import type { SelfHostedEdge } from './self-hosted.ts'

@@ -2,7 +2,7 @@
 // can verify them without contacting the sender.
 
 import { seeded } from '../support/seeded-random.ts'
-import type { Key } from './events.ts'
+import type { Key } from './history/events.ts'
 
 export class Random {
   /** Returns a number in [0, 1). */

@@ -20,9 +20,9 @@ import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base
 import { connect as connectInNode } from '../support/clients/node-client.ts'
 import { connect as connectByRelay } from '../support/clients/relay-client.ts'
 import { FlakyProxy } from '../support/network/flaky-proxy.ts'
-import type { Actor } from './actor.ts'
+import type { Actor } from './clients/actor.ts'
+import type { Activity } from './clients/workload.ts'
 import { Cluster, within } from './cluster.ts'
-import type { Activity } from './workload.ts'
 
 interface Client {
   readonly waypost: ReadyWaypost

@@ -11,15 +11,15 @@
 // run waits for a deadline.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ActorOptions } from './actor.ts'
-import { undelivered, violations } from './check.ts'
+import type { ActorOptions } from './clients/actor.ts'
+import type { Snapshot } from './clients/workload.ts'
 import { Cluster, type ClusterOptions, within } from './cluster.ts'
-import { divergences } from './convergence.ts'
-import type { Recorded, Violation } from './events.ts'
-import { readHistory } from './history.ts'
+import { undelivered, violations } from './history/check.ts'
+import { divergences } from './history/convergence.ts'
+import type { Recorded, Violation } from './history/events.ts'
+import { readHistory } from './history/history.ts'
+import { Timeline } from './history/timeline.ts'
 import { Nemesis } from './nemesis.ts'
-import { Timeline } from './timeline.ts'
-import type { Snapshot } from './workload.ts'
 
 export interface Scenario extends ClusterOptions {
   readonly actors: readonly ActorOptions[]

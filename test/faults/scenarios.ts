@@ -5,10 +5,10 @@
 // longer. The seed chooses the affected actors, the kinds of fault and their exact lengths.
 
 import { TOKEN_SECRET } from '../support/clients/tokens.ts'
-import type { Actor, ActorOptions } from './actor.ts'
+import type { Actor, ActorOptions } from './clients/actor.ts'
+import { type Activity, ROOM_ACTIVITIES } from './clients/workload.ts'
 import { type Nemesis, OUTAGES } from './nemesis.ts'
 import type { Scenario } from './run-scenario.ts'
-import { type Activity, ROOM_ACTIVITIES } from './workload.ts'
 
 const MESSAGING: readonly Activity[] = [...ROOM_ACTIVITIES, 'mail', 'topic']
 const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']

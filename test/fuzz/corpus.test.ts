@@ -1,7 +1,7 @@
 // Replays the committed fuzzing corpus, and checks that no decoder has been left out of fuzzing.
 
 import { describe, expect, it } from 'vitest'
-import { Reader } from '../../protocol/core/base/bytes.ts'
+import { Reader } from '../../protocol/core/base/formats/bytes.ts'
 import { read, trackedFiles } from '../../scripts/repository/repository-files.ts'
 import { checkDecoder } from '../support/decoder.ts'
 import { byName, FEATURES, lineOf, loadDecoders, readCorpus, readList } from './corpus.ts'

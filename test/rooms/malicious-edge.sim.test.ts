@@ -2,7 +2,7 @@
 // lies about the members. ../core/api/forgery.client.test.ts gives it a member's help.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import { concat } from '../../protocol/core/base/bytes.ts'
+import { concat } from '../../protocol/core/base/formats/bytes.ts'
 import type { RoomEvent } from '../../protocol/rooms/client/machine.ts'
 import {
   enter,

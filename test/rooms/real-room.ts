@@ -4,7 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
-import * as t from '../../protocol/core/base/basic-codecs.ts'
+import * as t from '../../protocol/core/base/formats/basic-codecs.ts'
 import { LINK_FRAME } from '../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'

@@ -2,7 +2,7 @@
 // schedule's running time. A single 64-bit checksum replaces hashes, tags and signatures. It
 // detects wrong keys and corrupted bytes, but offers no protection against forgery.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
 import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { identitySignatures, KEY_HEADER_BYTES } from '../../protocol/core/crypto/identity-keys.ts'
 import {

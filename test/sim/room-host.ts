@@ -1,8 +1,8 @@
 // Runs the unchanged room machine in memory, with plain values in place of a Durable Object's
 // sockets, attachments and storage.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
+import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
   CLOSE_CODE_BASE,

@@ -4,7 +4,7 @@
 // reproducible, because the suite does all its work synchronously. Only simulations may import it.
 
 import { hash } from 'node:crypto'
-import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { identitySignatures } from '../../protocol/core/crypto/identity-keys.ts'
 import {

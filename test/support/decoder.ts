@@ -2,8 +2,8 @@
 // input. test/fuzz/README.md has an overview.
 
 import { isDeepStrictEqual } from 'node:util'
-import { WireError } from '../../protocol/core/base/bytes.ts'
-import { type Codec, decode, encode } from '../../protocol/core/base/codec.ts'
+import { WireError } from '../../protocol/core/base/formats/bytes.ts'
+import { type Codec, decode, encode } from '../../protocol/core/base/formats/codec.ts'
 
 /**
  * Returns the decoded value. It rejects an input by returning undefined or by throwing a WireError.

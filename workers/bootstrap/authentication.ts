@@ -15,7 +15,7 @@ import {
   PASS_REQUEST_BYTES,
 } from '../../protocol/core/admission/pass-issuer.ts'
 import { roomSocketBinding } from '../../protocol/core/admission/pass-request.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

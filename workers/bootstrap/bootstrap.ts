@@ -2,7 +2,7 @@
 // edges, and gives it a challenge for its first pass. Features can add parameters and fields of
 // their own through `EdgeFeature.bootstrap`.
 
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type {
   AdvertisedEdge,

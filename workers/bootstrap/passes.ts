@@ -16,7 +16,7 @@ import {
 } from '../../protocol/core/admission/pass-issuer.ts'
 import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { addressToLimit } from '../core/client-address.ts'
 import { admissionContext, hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'

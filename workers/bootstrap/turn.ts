@@ -1,9 +1,9 @@
 // The ICE servers of the deployment. The bootstrap route lists the STUN servers, and GET /v1/turn
 // adds short-lived credentials for the operator's own TURN servers, or for Cloudflare's service.
 
-import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url, toHex } from '../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../protocol/core/base/parsing.ts'
+import { concat, utf8 } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url, toHex } from '../../protocol/core/base/formats/encoding.ts'
+import { parseJsonFields } from '../../protocol/core/base/formats/parsing.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
 import {

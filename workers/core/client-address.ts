@@ -2,7 +2,7 @@
 // which is typically assigned to one household. Durable Objects receive only a keyed hash of it, so
 // they can count sockets per address without learning the address.
 
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { expandIpv6 } from '../../protocol/core/edge/settings/filter-lists.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { getLocalAccess } from './access/credentials.ts'

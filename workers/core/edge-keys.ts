@@ -10,7 +10,7 @@ import {
 import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
 import { keyRing, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { type AdmissionSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'

@@ -2,7 +2,7 @@
 // checks each request against the declaration, and generates /openapi.json from it. `Context` is
 // the request's context, which feature.ts defines and fills in here.
 
-import type { Priority } from '../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 import type { RefusalStyle } from './refusal.ts'
 import type { Body, Schema } from './schema.ts'
 

@@ -2,8 +2,8 @@
 // that also carries its TypeScript type. Building them adds nothing measurable to the Worker's
 // startup. ../routing/validation.ts checks requests against them, and tests check responses.
 
+import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
-import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { PEER_ID_FORM, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 
 /** The key of a property that never exists at run time, and only carries a schema's type. */

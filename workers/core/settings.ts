@@ -10,8 +10,8 @@ import {
   PROOF_OF_WORK_BITS as DEFAULT_PROOF_OF_WORK_BITS,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../protocol/core/admission/limits.ts'
+import { parseJsonFields, unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { isNetworkName } from '../../protocol/core/base/names.ts'
-import { parseJsonFields, unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
 import {
   BUDGET_SCALE_SETTING,

@@ -1,7 +1,7 @@
 // A cache of values that are expensive to load. All requests in an isolate share it, including
 // requests that arrive while a value is loading.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { Unavailable } from './refusal.ts'
 

@@ -5,7 +5,7 @@
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { OBJECT_FULL_STATUS, setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { COMPAT_BINDING, compatObjectName } from '../../protocol/core/edge/compat/object-name.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { getPayer } from './budget.ts'

@@ -2,9 +2,9 @@
 // peers and edges. The sample contains only peers that have published an announcement, drawn from
 // as many regions as possible. It is served only by an edge that is open to everyone.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { shuffled } from '../../protocol/core/base/collections.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
+import { shuffled } from '../../protocol/core/base/containers/collections.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import {

@@ -2,9 +2,9 @@
 // listing a key's providers. Reads need no pass. Writes are verified before they reach a shard.
 
 import { CID } from 'multiformats/cid'
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { unlessThrown } from '../../protocol/core/base/parsing.ts'
+import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
 import { isPeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'

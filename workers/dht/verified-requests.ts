@@ -3,8 +3,8 @@
 // data centre's cache, and finally the shards. Each step is about a hundred times slower than the
 // previous step.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { verifyProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'

@@ -1,7 +1,7 @@
 // HTTP routes for a mailbox's envelopes. Anyone can put one, but only the owner can read and delete
 // them.
 
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import {
   MAILBOX_ACK_IDS_MAX,
   MAILBOX_FRAME_BYTES_MAX,

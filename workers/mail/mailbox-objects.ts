@@ -6,8 +6,8 @@
 
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'

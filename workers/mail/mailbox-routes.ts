@@ -1,7 +1,7 @@
 // The routes for a mailbox's socket, for the list of its owner's devices, for the rules that say
 // who may send to it, and for Web Push.
 
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'

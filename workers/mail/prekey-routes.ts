@@ -3,7 +3,7 @@
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
 import type { PrekeyProblem } from '../../protocol/mail/crypto/drops.ts'

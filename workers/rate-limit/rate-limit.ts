@@ -5,8 +5,8 @@
 // `checkRates` runs for every request, and `takePeerToken` once the caller is authenticated.
 // `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
 
+import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
-import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {

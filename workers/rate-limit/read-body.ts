@@ -2,7 +2,7 @@
 // Slow senders must not fill up the isolate's limit on requests in flight (load-shedding.ts), so
 // they have limits of their own.
 
-import { unlessThrown } from '../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'

@@ -1,8 +1,8 @@
 // The route that opens a room's WebSocket. For the groups of a topic, it also adds the member's
 // coarse location and network to the join frame (see protocol/rooms/origin.ts).
 
-import { concat } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { concat } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { PASSWORD_TAG_PATTERN, roomObjectName } from '../../protocol/core/base/names.ts'
 import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { encodeOrigin, GROUP_PREFIX, toGridCell } from '../../protocol/rooms/origin.ts'

@@ -3,7 +3,7 @@
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
-import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type { BreakerTable } from '../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {

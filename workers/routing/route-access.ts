@@ -11,7 +11,7 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import type { Pass } from '../../protocol/core/admission/pass.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import {
   type AuthenticatedPeer,
   authenticateRequest,

@@ -8,8 +8,8 @@
 // to the request that holds the stream. They carry the tunnel's key.
 
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { GOODBYE, TUNNEL_POST_LENGTH_MAX } from '../../protocol/core/edge/tunnel/events.ts'
 import { keyedHash } from '../core/edge-keys.ts'

@@ -5,7 +5,7 @@
 // All tunnels of an isolate share one limit on buffered data. When it is exceeded, the tunnel that
 // has been behind the longest is evicted: it loses its buffers, and closes soon afterwards.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import {
   BROKEN,

@@ -19,8 +19,8 @@ import {
   PASS_REQUEST_BYTES,
 } from '../../protocol/core/admission/pass-issuer.ts'
 import { makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { unlessThrown } from '../../protocol/core/base/parsing.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { joinSubprotocols } from '../../protocol/rooms/upgrade-headers.ts'
 import { issuePass } from '../bootstrap/passes.ts'

@@ -1,7 +1,7 @@
 // The options with which an application sends messages, and what it learns about their delivery.
 
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { CallOptions } from './handles.ts'
 import type { Contact, PeerId, Via } from './peers.ts'
 

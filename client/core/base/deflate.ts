@@ -3,7 +3,7 @@
 //
 // A compressed body consists of the deflated length (4 bytes), the deflated data and any padding.
 
-import { Reader, Writer } from '../../../protocol/core/base/bytes.ts'
+import { Reader, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 
 /**

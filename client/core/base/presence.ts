@@ -1,8 +1,8 @@
 // The rules for presence, which apart from its size are the same in rooms and in documents.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { Fields } from '../../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 
 /** A room's presence is sent in full with each change, and must fit into the room's roster. */
 const ROOM_PRESENCE_BYTES_MAX = 960

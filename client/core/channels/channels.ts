@@ -2,10 +2,10 @@
 // encodes what the application sends, which the owner then carries. It routes each message that the
 // owner receives to its channel (named-channel.ts), and each reply to its request (requests.ts).
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import {
   CHANNEL_NAME_LENGTH_MAX,

@@ -4,10 +4,10 @@
 // feature. A channel's incoming stream or file waits here until the channel has a listener. The
 // optional `streamShaper` limits the bandwidth of all streams.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DEPARTED_GRACE_MS, ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'

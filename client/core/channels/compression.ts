@@ -6,7 +6,7 @@
 // compressing channel pass through one queue, which keeps them in order. The receiver decompresses
 // a message as part of validating it, and therefore before acknowledging it.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'

@@ -9,8 +9,8 @@
 // Some transports, such as mail, store a message themselves until we finish it
 // (`handling.isStored`). Such a message is never buffered, and simply waits for a listener.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { type ContentMessage, readSentAtMs } from '../../../protocol/core/channels/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'

@@ -4,7 +4,7 @@
 // No listener sees a reply or a cancellation, so we acknowledge those at once, by calling
 // `handling.finish()`.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {

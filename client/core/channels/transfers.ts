@@ -6,9 +6,9 @@
 // guarantees that the stream will be passed to the application. A file is a stream whose header
 // also describes the file (files/offer.ts).
 
-import { concat } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SHARES } from '../../../protocol/core/base/traffic.ts'
 import type { ByteStream, IncomingFile, StreamOptions, To } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'

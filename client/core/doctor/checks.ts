@@ -5,10 +5,10 @@
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import type { BootstrapResponse } from '../../../protocol/core/edge/bootstrap.ts'
 import {
   CLOSE_CODE_BASE,

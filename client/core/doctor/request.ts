@@ -1,7 +1,7 @@
 // The doctor's HTTP requests to an edge. Unlike a client's, they are never retried, because a
 // failure is exactly what the doctor wants to see.
 
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import {
   findCloudflareErrorCode,
   findQuotaProblemInResponse,

@@ -1,7 +1,7 @@
 // An edge can advertise other edges in its description. If it goes down, failover needs that list
 // and can no longer ask for it, so the client stores the list whenever it gets one.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { parseJsonBody } from '../../../protocol/core/edge/error-response.ts'
 import {
   ADVERTISED_EDGES_MAX,

@@ -15,8 +15,8 @@ import {
   makeClientChallenge,
   roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { nowMs } from '../base/clock.ts'

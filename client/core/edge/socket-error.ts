@@ -1,7 +1,7 @@
 // What can happen to a socket to the edge, and the errors that the application sees for that.
 
-import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lookUpName } from '../../../protocol/core/base/formats/bytes.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import type { EndReason } from '../../../protocol/rooms/client/machine.ts'

@@ -15,9 +15,9 @@
 // work.
 
 import { parseDocumentScope, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted, sharePending, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ClientOptions } from '../api.ts'

@@ -5,8 +5,8 @@
 // It handles only the plain case of a returning user. Whenever the client would have to create,
 // derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.
 
-import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'

@@ -4,8 +4,8 @@
 // - The client calls its `FeatureRegistry`, which it knows as `client.features`, and which passes
 //   each event on to the features.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, UNLISTED_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'

@@ -4,8 +4,8 @@
 
 import { matches, RIGHTS } from '../../../protocol/core/access/access.ts'
 import type { LoginGrant } from '../../../protocol/core/access/login.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { ClientOptions, IdentitySecret } from '../api.ts'
 import { keepTrying } from '../base/keep-trying.ts'
 import { loadCode } from '../base/lazy-code.ts'

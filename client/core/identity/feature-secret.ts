@@ -1,6 +1,6 @@
 // Derives the secrets that features get from an identity.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
 interface Purpose {

@@ -5,8 +5,8 @@
 // 2. Let the caller move the user's documents to the new identity, the *successor*.
 // 3. Make the new root the stored one. The old root stays in the storage as a *former* root.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'

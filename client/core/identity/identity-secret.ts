@@ -1,8 +1,8 @@
 // Calls the application's `secret()`, checks its answer, and derives an identity's root from it.
 // Devices that get the same secret thus share one identity.
 
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { IDENTITY_SECRET_LABEL } from '../../../protocol/core/identity/root-key.ts'

@@ -2,7 +2,7 @@
 // have the same key, so each client also has a random session, which tells it apart from the
 // others.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { type ConnectionKey, createSession } from '../../../protocol/core/identity/credentials.ts'
 import { identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'

@@ -1,7 +1,7 @@
 // Prepares a persistent identity for one client, once its stored secrets have been decrypted.
 
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'

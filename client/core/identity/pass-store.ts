@@ -2,7 +2,7 @@
 // new ones.
 
 import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Storage } from './storage.ts'
 
 export interface HeldPass {

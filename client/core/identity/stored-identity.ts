@@ -1,8 +1,8 @@
 // Finds, decrypts and writes the record in which a device stores a persistent identity. The record
 // holds two secrets: the identity's root, and the key that encrypts its storage.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'

@@ -1,7 +1,7 @@
 // A circuit is a relay through a third peer, without the edge. A feature opens one with
 // `openCircuit` (host/link-control.ts), and carries its frames to and from that peer itself.
 
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { Endpoint } from '../base/endpoint.ts'

@@ -4,11 +4,11 @@
 // A message goes from `send` to the machine, whose packets are sealed (secure-carriers.ts) and
 // handed to a carrier. Incoming frames take the same route backwards, and end in `#deliver`.
 
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { EndpointIds } from '../../../protocol/core/identity/credentials.ts'
 import { type OwnKeys, PairKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
 import type { Lane } from '../../../protocol/core/link/frames.ts'

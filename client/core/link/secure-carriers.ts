@@ -3,8 +3,8 @@
 //
 // Frames are sealed and opened concurrently, but leave and arrive in their order.
 
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'

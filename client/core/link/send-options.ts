@@ -1,8 +1,8 @@
 // The options and settings that decide when a link sends a reliable message, and the errors with
 // which that fails.
 
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Lane } from '../../../protocol/core/link/frames.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'

@@ -1,8 +1,8 @@
 // Names the stored identity of a logged-in user. A device keeps a separate identity, with all its
 // data, for each network in which the user has logged in.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { IDENTITY_NAME_LENGTH_MAX } from '../../../protocol/core/identity/storage/identity-record.ts'

@@ -1,7 +1,7 @@
 // Holds the bytes that a stream has received and the application has not read yet. Small pieces
 // share a buffer, so that a stream of single bytes does not allocate thousands of buffers.
 
-import { Queue } from '../../../protocol/core/base/queue.ts'
+import { Queue } from '../../../protocol/core/base/containers/queue.ts'
 
 /** Pieces up to this size are copied into a buffer of `SHARED_BUFFER_BYTES`. */
 const SMALL_PIECE_BYTES_MAX = 1_024

@@ -2,7 +2,7 @@
 // (protocol/core/streams/extra-connections.ts). Each has a negotiation machine like that of the
 // main connection (webrtc/negotiation.ts), and its number in front of its signals.
 
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import type { ConnectionEvent } from '../../../protocol/core/streams/host-interface.ts'
 import { EXTRA_CONNECTIONS } from '../../../protocol/core/streams/limits.ts'
 import {

@@ -3,7 +3,7 @@
 // The file is in the core because the command line must not depend on a feature. Browsers never run
 // it, and it gets Node's modules at run time, so that bundlers do not look for them.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { PROBE_TIMEOUT_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 

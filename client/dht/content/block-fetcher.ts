@@ -2,8 +2,8 @@
 // and checks each block against its hash. The machine in protocol/dht/block-exchange/ decides which
 // provider to ask for which block. `BlockServer` is the other end of the streams.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type BlockAnswer,

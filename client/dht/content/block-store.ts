@@ -10,8 +10,8 @@
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
-import * as t from '../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { type BlockName, blockId } from '../../../protocol/dht/block-exchange/frames.ts'
 import { KEY_BYTES } from '../../../protocol/dht/key-space.ts'

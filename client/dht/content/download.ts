@@ -4,10 +4,10 @@
 // rooms that they have announced in the DHT, and stays there until it ends. These rooms are hidden
 // from the application unless it joins them itself.
 
+import { Queue } from '../../../protocol/core/base/containers/queue.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { Queue } from '../../../protocol/core/base/queue.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { BlockName } from '../../../protocol/dht/block-exchange/frames.ts'
 import { EXCHANGE_PEERS_MAX } from '../../../protocol/dht/limits.ts'

@@ -2,7 +2,7 @@
 // machine works with. A provider entry consists of its list's head, and a Merkle path which proves
 // that the key is in the list.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'

@@ -3,8 +3,8 @@
 // mesh alongside the edge, and relies on the mesh alone while no edge is reachable.
 // peer-discovery.ts finds the peers to connect to.
 
-import * as t from '../../../protocol/core/base/codec.ts'
 import { hasErrorCode } from '../../../protocol/core/base/errors.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'

@@ -1,7 +1,7 @@
 // Generates this client's node id, and defines the messages that carry it. Its proof of work is
 // valid for a week and is stored, so that it does not have to be recomputed on every page load.
 
-import * as t from '../../../protocol/core/base/codec.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   eraAt,

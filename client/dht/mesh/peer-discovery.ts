@@ -2,7 +2,7 @@
 // (protocol/dht/mesh/discovery) decides which hidden rooms to join, and which of their members to
 // stay connected to. This file carries that out, and holds the links in the connection pool.
 
-import * as t from '../../../protocol/core/base/codec.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import {

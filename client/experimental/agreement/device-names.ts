@@ -3,7 +3,7 @@
 // All devices of a member share its key, so two of them could sign conflicting votes. A member list
 // therefore names one device for each *validator*, which is a member who votes.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import { ORIGINAL_DEVICE } from '../../../protocol/experimental/agreement/epoch.ts'

@@ -3,8 +3,8 @@
 // class founds the agreement if the edge has none, and otherwise checks that it is the expected
 // one. Only then does it pass on the edge's messages.
 
-import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { FRAME, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import {

@@ -7,8 +7,8 @@
 // - Keys that begin with `waypost/` belong to other features, such as the DAG.
 // - In a network's agreement, `supernodes` lists the peers that are preferred as hubs.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { isHousekeepingKey, isRuleKey } from '../../../protocol/experimental/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'

@@ -5,7 +5,7 @@
 // Tabs with the same identity share this storage and one signing key, so only the tab that holds
 // the *tab lock* may vote.
 
-import * as t from '../../../protocol/core/base/codec.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import {
   decodeMessage,

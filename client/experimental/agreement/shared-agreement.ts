@@ -5,9 +5,9 @@
 // peers to `RunningMember` (member.ts), which votes, and turns its reports into events.
 // proposals.ts submits our proposals, and approvals.ts answers those of other members.
 
-import { concat } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'

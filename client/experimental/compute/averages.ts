@@ -5,8 +5,8 @@
 // A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
 // different peers, are averaged together.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { viewAsBytes } from '../../../protocol/experimental/compute/averaging/compression.ts'
 import { Averaging } from '../../../protocol/experimental/compute/averaging/machine.ts'
 import type {

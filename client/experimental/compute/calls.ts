@@ -1,7 +1,7 @@
 // Argument checks and hash functions that all compute methods share.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Vector } from '../../../protocol/experimental/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import type { FeatureHost } from '../../core/index.ts'

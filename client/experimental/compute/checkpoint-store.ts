@@ -2,8 +2,8 @@
 // within a size limit. Their content is in the DHT's local storage, where it is identified by its
 // hash (its CID). This file keeps a list of whose they are, from which it chooses what to evict.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { toHex } from '../../../protocol/core/base/encoding.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { toHex } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'

@@ -5,8 +5,8 @@
 // checkpoint available after we leave, `save` asks other peers in the room to store a *replica*
 // (replicator.ts). When a peer asks us in turn, we download its checkpoint and store it too.
 
-import { equalBytes, utf8, Writer } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes, utf8, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'

@@ -3,9 +3,9 @@
 // results. If the application names the job, its results are also saved, so that the job can resume
 // after a reload.
 
-import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { unlessMalformed } from '../../../protocol/core/base/formats/basic-codecs.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../../core/index.ts'

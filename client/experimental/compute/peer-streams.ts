@@ -3,8 +3,8 @@
 // Different kinds of frame use different streams, so that a large vector does not hold up a
 // heartbeat. Each stream carries frames in one direction, and is opened on first use.
 
-import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
 import {
   type Endpoint,

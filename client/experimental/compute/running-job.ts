@@ -3,8 +3,8 @@
 // peers that run the same task. This class sends the tasks, collects the accepted results, and
 // calls the application's callbacks.
 
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { randomU32 } from '../../../protocol/core/base/machine-interface.ts'
 import { type Frame, TRACE_ID_BYTES } from '../../../protocol/experimental/compute/frames.ts'
 import { JOB_IDLE_MS_MAX } from '../../../protocol/experimental/compute/limits.ts'

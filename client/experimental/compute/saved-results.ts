@@ -1,8 +1,8 @@
 // Saves the results of an unfinished job on this device, so that `map` can resume after a reload.
 // `jobs/<id>` holds the time at which a job was last started, and `results/<id>/<index>` a result.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import type { FeatureHost, Storage } from '../../core/index.ts'

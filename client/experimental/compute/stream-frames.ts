@@ -1,7 +1,7 @@
 // Writes compute's frames to a stream, and reads them back. Each is prefixed with its length.
 
-import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
-import { FrameSplitter } from '../../../protocol/core/base/frame-splitter.ts'
+import { Reader, WireError, Writer } from '../../../protocol/core/base/formats/bytes.ts'
+import { FrameSplitter } from '../../../protocol/core/base/formats/frame-splitter.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import {
   encodeFrame,

@@ -1,7 +1,7 @@
 // Runs our own tasks and those of other peers in Web Workers or Node worker threads.
 // protocol/experimental/compute/worker-scheduler.ts decides which worker runs which task.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import {
   type ReceivedTask,
   type SchedulerEffect,

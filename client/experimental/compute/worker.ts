@@ -1,7 +1,7 @@
 // `waypost/experimental/compute/worker`: runs tasks inside a Web Worker or a Node worker thread.
 // Peers name a task and send its input, never code.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { DATA_BYTES_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import type { TaskRequest, WorkerMessage } from './worker-messages.ts'
 

@@ -1,7 +1,7 @@
 // Implements a DAG's `append`, for shared-dag.ts. It signs the caller's value as a *vertex*, which
 // is one change in the DAG, and keeps the call pending until the members have made it final.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { VALUE_BYTES_MAX } from '../../../protocol/experimental/dag/limits.ts'

@@ -4,9 +4,9 @@
 //
 // The DAG's *agreement* says who the members are, and which of them vote (the *validators*).
 
-import { concat, equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { concat, equalBytes, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'

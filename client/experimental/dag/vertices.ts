@@ -4,9 +4,9 @@
 // A proof has three parts: the vertex, the ordered list of the vertices that became final with it,
 // and the proof of the agreement's decision, which contains the hash of that list.
 
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import type { Batch } from '../../../protocol/experimental/dag/batch.ts'
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { openSuite } from '../../core/internals.ts'

@@ -4,8 +4,8 @@
 // A new host syncs, and then writes everything again under its own term. From then on, nothing that
 // an earlier host writes can surface (see host-map.ts).
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import {
   addNewFields,
   assignSeats,

@@ -1,7 +1,7 @@
 // Implements the option `publish`. No call waits for it, so failures go to the host's console.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { logToConsole } from '../../core/index.ts'
 import { hostMap } from '../../features/documents/index.ts'
 import { encode } from './run-move.ts'

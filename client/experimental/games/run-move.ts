@@ -1,8 +1,8 @@
 // Runs the application's code on a copy of the state, and checks what it has done.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { logToConsole } from '../../core/index.ts'
 

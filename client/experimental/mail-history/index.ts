@@ -2,9 +2,9 @@
 // channel in one of the user's private documents. This file writes the channel's traffic into that
 // document, and presents it to the application. store.ts has the document's layout.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { MAIL_TTL_MAX_MS } from '../../../protocol/mail/limits.ts'
 import {
   type Channel,

@@ -4,8 +4,8 @@
 // carries the machine's messages and verifies announcements. It also saves the edges that peers
 // recommend, so that we can fail over to them (referred-edges.ts).
 
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,7 +1,7 @@
 // Stores the edges that peers have recommended, and offers them to the client's failover as a last
 // resort. Such an edge is "referred", and the peers that recommended it are its "referrers".
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import {
   EDGE_REFERRERS_MAX,

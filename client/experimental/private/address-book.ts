@@ -2,7 +2,7 @@
 // write to a peer over a private route. Peers issue new ones regularly, and we keep the newest of
 // each.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   encodeAddress,

@@ -9,8 +9,8 @@
 // Time is counted in *ticks* of a few seconds on the edge's clock (edge-clock.ts), which each
 // response sets. Times named `local` are on this device's own clock.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Hop, HopList } from '../../../protocol/experimental/private/directory.ts'

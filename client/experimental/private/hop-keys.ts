@@ -2,7 +2,7 @@
 // its key every *period*, a fixed number of *ticks* of a few seconds, and publishes each key in a
 // signed *record*. The keys are never written to storage.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { signHopRecord } from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import { OLD_KEY_TICKS, POLL_TICKS } from '../../../protocol/experimental/private/limits.ts'

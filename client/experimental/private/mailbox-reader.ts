@@ -2,8 +2,8 @@
 // us directly. routes.ts calls `sync` at a fixed rate. Each encrypted message (an *envelope*) goes
 // to inbox.ts, and stays in the mailbox until the application has handled it.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { MAILBOX_DELETES_MAX } from '../../../protocol/experimental/private/limits.ts'
 import type { RoutesContext } from './context.ts'
 import type { PrivateInbox } from './inbox.ts'

@@ -4,7 +4,7 @@
 // needs: our *delivery hop*, which is the last of the three, a public key to encrypt to (a
 // *prekey*), and the mailbox and *access key* with which to leave a message while we are offline.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { type KemKeyPair, SIZES } from '../../../protocol/core/crypto/suite.ts'

@@ -1,8 +1,8 @@
 // Finds the private address to write to, for the option `to` of a private channel (channels.ts).
 // The application passes either the text of an address, or a peer that is in our address book.
 
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type PrivateAddress,

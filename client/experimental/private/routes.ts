@@ -5,7 +5,7 @@
 // (sender.ts) and receives (inbox.ts) one cell per *tick* of a few seconds. It may also be a hop
 // for others (hop.ts).
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeAddress } from '../../../protocol/experimental/private/address.ts'
 import { takeCensus } from '../../../protocol/experimental/private/directory.ts'

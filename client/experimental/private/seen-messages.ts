@@ -2,8 +2,8 @@
 // until it is confirmed, and stamps each copy with a later time. A copy whose time is not later
 // than that of one we have seen must have been replayed by someone else.
 
-import { Reader, Writer } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { Reader, Writer } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { EnvelopeBody } from '../../../protocol/experimental/private/crypto/envelope.ts'
 import type { Storage } from '../../core/index.ts'
 

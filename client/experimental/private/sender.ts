@@ -6,8 +6,8 @@
 // each cell. This file runs it, and tracks each message until the recipient or its mailbox has
 // confirmed it.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { PrivateAddress } from '../../../protocol/experimental/private/address.ts'

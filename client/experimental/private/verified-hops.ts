@@ -4,7 +4,7 @@
 // To save traffic, the edge omits a hop's records if they have not changed since our last poll. We
 // then reuse the keys from the previous list.
 
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {

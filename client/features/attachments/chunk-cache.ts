@@ -4,8 +4,8 @@
 // A chunk is stored under its hash, still encrypted. It is therefore useless without the
 // attachment's reference, and it is verified again on every read.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { type Storage, withLock } from '../../core/index.ts'
 

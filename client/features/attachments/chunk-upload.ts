@@ -1,9 +1,9 @@
 // Encrypts a file chunk by chunk, and uploads those chunks, several at a time.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { LABEL_LENGTH_MAX } from '../../../protocol/core/base/file-labels.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { ChunkCipher, END_OF_CHAIN } from '../../../protocol/features/attachments/crypto/chunks.ts'

@@ -3,9 +3,9 @@
 //
 // Transfers run inside `withinLimits`, which applies the caller's `timeoutMs` and `signal`.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import {
   ATTACHMENT_BYTES_MAX,

@@ -4,9 +4,9 @@
 
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
-import { parseJsonFields } from '../../../protocol/core/base/parsing.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'

@@ -4,8 +4,8 @@
 //
 // Each document has a queue, which all tabs of a device share.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { chunkCount } from '../../../protocol/features/attachments/limits.ts'
 import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
 import {

@@ -5,8 +5,8 @@
 //
 // Each request has a sequence number, so that the forwarder cannot replay an old one.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { isKeyOf } from '../../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'

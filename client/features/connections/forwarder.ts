@@ -4,7 +4,7 @@
 // We forward in two cases: between members of our rooms, along the routes that we have offered
 // them, and between two neighbours that we have introduced to each other.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { ForwardingQueue } from '../../../protocol/features/connections/bandwidth/forwarding-queue.ts'
 import {

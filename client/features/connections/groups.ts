@@ -2,8 +2,8 @@
 // links to random peers. The members of both are reported to the topology machine, which chooses
 // the neighbours.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { encode, tryDecode } from '../../../protocol/core/base/codec.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { encode, tryDecode } from '../../../protocol/core/base/formats/codec.ts'
 import {
   type Placement,
   placementCodec,

@@ -6,8 +6,8 @@
 // Each of the shaper's methods that can delay a sender returns undefined if no limit applies.
 // Nothing is limited while the client closes, because it has only a second left then.
 
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import { Bandwidth } from '../../../protocol/features/connections/bandwidth/machine.ts'
 import type {

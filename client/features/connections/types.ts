@@ -1,6 +1,6 @@
 // The types of the connections feature, which manages a client's direct links and its bandwidth.
 
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { LinkState } from '../../../protocol/features/connections/manager/machine.ts'
 import type { Conduct, Role, Shape } from '../../../protocol/features/connections/topology/types.ts'

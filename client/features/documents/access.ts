@@ -4,10 +4,10 @@
 // a room all derive the same keys, from the room's password or from a seed that the application's
 // server grants to each role.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import {
   CATALOGUE_SALT,

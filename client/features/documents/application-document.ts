@@ -15,8 +15,8 @@
 // 2. The resource ends, normally when the application has called `close()` on the last handle.
 //    Nothing is saved after that, and a later edit is reported as an uncaught error.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'

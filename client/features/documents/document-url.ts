@@ -7,9 +7,9 @@
 //   a room's document   #waypost=[id].[room name]
 //   an invitation       #waypost=[id, seed, document name]
 
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 

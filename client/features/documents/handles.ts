@@ -3,8 +3,8 @@
 // `ApplicationDocument`. A handle's *lifetime* holds its listeners, and gives it its `state`,
 // `error`, `signal` and `on`.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../../protocol/features/documents/limits.ts'
 import {
   type CallOptions,

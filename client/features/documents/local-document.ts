@@ -6,9 +6,9 @@
 // once a reader has edited it, or its unsent edits have been discarded, it has *diverged*: it still
 // receives edits, but nothing in it is ever stored or sent again.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'
 import type { ContentView, Place } from '../../../protocol/features/documents/sync-types.ts'
 import { BOOKKEEPING_MARK } from '../../core/index.ts'

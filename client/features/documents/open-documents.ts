@@ -3,10 +3,10 @@
 // demand: the list of members, the catalogue with the background sync, the queue of files, and
 // versions.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { DOCUMENT_KEEP_ALIVE_MS } from '../../../protocol/features/documents/limits.ts'
 import type { DocumentProblem } from '../../../protocol/features/documents/problems.ts'

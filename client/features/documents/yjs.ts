@@ -6,8 +6,8 @@
 // that are nested too deeply. An update that Yjs merely rejects does no harm, and is skipped.
 
 import * as Y from 'yjs'
-import { firstIndex } from '../../../protocol/core/base/collections.ts'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { firstIndex } from '../../../protocol/core/base/containers/collections.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 
 export type { Array as YArray, Map as YMap, RelativePosition, Text as YText } from 'yjs'
 export {

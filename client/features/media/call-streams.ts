@@ -5,8 +5,8 @@
 // belongs to one. An event waits until the endpoint is in that room, and until the application
 // listens for it.
 
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { ListedStream } from '../../../protocol/features/media/signals.ts'
 import {
   type Endpoint,

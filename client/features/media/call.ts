@@ -6,9 +6,9 @@
 // connection's events and the peer's signals, and performs its effects. Most changes to the
 // connection are operations, which the machine queues and has us start one at a time.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import {
   type CallEffect,
   type CallInput,

@@ -1,7 +1,7 @@
 // Implements `openCall()`, and passes the peers' messages to `Calls` (calls.ts).
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import {
   checkOptions,

@@ -2,9 +2,9 @@
 // the links of its topics. index.ts loads this file when a link first shows trouble, when the edge
 // asks for traces, or when the client has opened a topic.
 
-import { encode } from '../../../protocol/core/base/codec.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { encode } from '../../../protocol/core/base/formats/codec.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { pairRank } from '../../../protocol/features/monitoring/client-report.ts'
 import {

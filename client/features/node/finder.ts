@@ -7,8 +7,8 @@
 // they know the group's name. Only then is it verified, and revealed to the application, until the
 // link breaks.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { addressText, parseAddress } from '../../../protocol/features/node/addresses.ts'
 import {

@@ -3,7 +3,7 @@
 // reading. Whoever currently owns the socket sets `onFrame` and `onClose`.
 
 import type { Socket } from 'node:net'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import {
   FrameReader,

@@ -9,8 +9,8 @@
 // timeout, or to make room.
 
 import { connect } from 'node:net'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES as CONNECTION_ID_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../../protocol/features/node/addresses.ts'

@@ -14,7 +14,7 @@
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type {
   Address,
   TcpDescription,

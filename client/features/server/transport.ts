@@ -8,8 +8,8 @@ import {
   type LocalEdge,
   serverCredentialText,
 } from '../../../protocol/core/access/server.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import {
   foreignAnswerError,

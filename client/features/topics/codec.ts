@@ -2,9 +2,9 @@
 // publishers. A message body is CBOR, which is compressed if that saves space, and then encrypted
 // if the topic has a password.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import type { TopicCipher } from '../../../protocol/features/topics/crypto/password.ts'
 import {
   type MessageSigner,

@@ -6,8 +6,8 @@
 // tokens, the name therefore includes the key from the welcome, which only admitted subscribers
 // receive. Before such a peer gets any message, the gossip machine also checks its permit.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import {
   decodeFrames,
   encodeFrames,

@@ -6,9 +6,9 @@
 // the caller has asked for. It rejects if the relay refuses the message, or the caller stops
 // waiting.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue, sleep } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'

@@ -8,9 +8,9 @@
 
 import { deviceHeaders } from '../../../protocol/core/access/device-key.ts'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { EnrolRequest, UserEntry } from '../../../protocol/features/users/directory.ts'

@@ -7,8 +7,8 @@
 // lock before each write. Otherwise it could overwrite the pin of a user whom another tab has just
 // verified.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../../protocol/features/users/directory.ts'

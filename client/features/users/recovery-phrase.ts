@@ -6,8 +6,8 @@
 // letter, wrong word and swap of two of the random words, and other mistakes with a probability of
 // 1 - 2^-32.
 
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 
 const CONSONANTS = 'bdfghjklmnprstvz'
 const VOWELS = 'aiou'

@@ -4,9 +4,9 @@
 // never expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is
 // kept for a user's next login.
 
-import * as t from '../../../protocol/core/base/codec.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'

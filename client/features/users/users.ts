@@ -7,9 +7,9 @@
 // answers, to avoid repeating requests.
 
 import type { DeviceCredentials } from '../../../protocol/core/access/device-key.ts'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'

@@ -4,7 +4,7 @@
 // On each connection, the mailbox reports which prekeys it has. `publish` compares them with ours,
 // and uploads whatever is missing or out of date.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import {

@@ -5,8 +5,8 @@
 // when its changes are complete. A failed commit is retried, so storage always catches up with
 // memory. Updates run one at a time, so that two never advance a session from the same state.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'

@@ -4,8 +4,8 @@
 // `handled` or `refused`. A message that one tab merely shows to the others is not stored, and
 // nobody waits for its outcome.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { OWN_COPY } from '../../../protocol/mail/envelope-content.ts'
 import type { Handling } from '../../core/internals.ts'

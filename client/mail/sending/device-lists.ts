@@ -4,7 +4,7 @@
 // The list needs no signature. Mail is encrypted to a device's prekeys, which the peer signs, so a
 // device that the edge has invented could not read anything.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'

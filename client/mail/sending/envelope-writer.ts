@@ -5,11 +5,11 @@
 // Encrypting a part advances the session. We store the advanced session before the envelope leaves,
 // so that no key is used twice.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'

@@ -5,8 +5,8 @@
 // The machine never holds a message's content. `add` stores that separately, and it is read back
 // and split into parts for each attempt to send it.
 
-import * as t from '../../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { openAcknowledgement } from '../../../protocol/mail/crypto/ack-envelope.ts'
 import {

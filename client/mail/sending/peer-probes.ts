@@ -4,7 +4,7 @@
 // A removed device still has its user's key, and could claim to lack mail in order to get that
 // user's messages. Where users log in, the leader must therefore confirm such a claim.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'

@@ -5,7 +5,7 @@
 // nobody was listening yet. Each tab's `ReceiptEvents` emits a receipt once, and keeps those for
 // one recipient in order.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'

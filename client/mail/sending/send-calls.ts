@@ -3,9 +3,9 @@
 // and decides how each call ends. mail.ts passes the leader's reports to `dispatch`.
 
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'

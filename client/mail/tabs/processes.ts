@@ -7,7 +7,7 @@
 // it reads and empties. If a member's lock is free, its process has crashed, and whoever notices
 // deletes its queue. A process that is alone writes no messages.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type Alarm, nowMs, type Storage, setAlarm, storageBelow } from '../../core/index.ts'
 import type { Processes } from '../../core/internals.ts'

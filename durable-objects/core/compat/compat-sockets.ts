@@ -12,7 +12,7 @@ import {
   OBJECT_FULL_STATUS,
   type SocketCaller,
 } from '../../../protocol/core/access/socket-caller.ts'
-import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/parsing.ts'
+import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { COPIES_RATE, FLOOD, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'

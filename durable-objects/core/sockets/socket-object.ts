@@ -4,7 +4,7 @@
 
 import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
 import type { Lease } from '../../../protocol/core/access/lease.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject } from '../edge-object.ts'
 import type { Refusal } from '../feature.ts'

@@ -13,7 +13,7 @@
 
 import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { type Rate, RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import {

@@ -7,7 +7,7 @@
 // ban-forwarder.ts passes the ban on to that room. The network as a whole has an agreement too,
 // whose members network-members.ts chooses from the peers that are connected.
 
-import { encode } from '../../../protocol/core/base/basic-codecs.ts'
+import { encode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'

@@ -6,7 +6,7 @@
 // the caller's access to. No frame can change it.
 
 import { isServerUser } from '../../../protocol/core/access/server-user.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SECOND_MS } from '../../../protocol/core/base/units.ts'
 import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'

@@ -7,7 +7,7 @@
 
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import type { DeclaredClaims } from '../../../protocol/core/base/declarations.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { randomU32 } from '../../../protocol/core/base/machine-interface.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import type { Rate } from '../../../protocol/core/base/token-bucket.ts'

@@ -1,7 +1,7 @@
 // One socket of a document, as log-server.ts sees it, and the blob that it is uploading.
 // document-log.ts implements the interface for a real WebSocket.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { PlatformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'

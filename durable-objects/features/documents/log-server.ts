@@ -8,8 +8,8 @@
 //    the answer is `quota`.
 // 3. A client's rights are those of its slot in the ACL, limited by those of its token.
 
-import { equalBytes, WireError } from '../../../protocol/core/base/bytes.ts'
-import { encode } from '../../../protocol/core/base/codec.ts'
+import { equalBytes, WireError } from '../../../protocol/core/base/formats/bytes.ts'
+import { encode } from '../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../../protocol/core/crypto/platform-suite.ts'

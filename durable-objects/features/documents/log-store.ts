@@ -4,8 +4,8 @@
 // A backup is an earlier checkpoint with the entries after it, whose rows we have not deleted, so
 // keeping one copies nothing and cannot fail.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { firstIndex } from '../../../protocol/core/base/collections.ts'
+import { firstIndex } from '../../../protocol/core/base/containers/collections.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'

@@ -1,7 +1,7 @@
 // Stores the shares that are waiting for a user (protocol/features/documents/shares.ts). They are
 // kept in the object of the user's catalogue, and reach the user over its socket.
 
-import { encode } from '../../../protocol/core/base/basic-codecs.ts'
+import { encode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'

@@ -8,7 +8,7 @@
 import type { Access } from '../../../protocol/core/access/access.ts'
 import { WAITING_ROOM_PREFIX } from '../../../protocol/core/access/login.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { toHex } from '../../../protocol/core/base/encoding.ts'
+import { toHex } from '../../../protocol/core/base/formats/encoding.ts'
 import type { SourceId, SourceState } from '../../../protocol/core/edge/metrics.ts'
 import type { Span } from '../../../protocol/core/edge/trace.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'

@@ -2,7 +2,7 @@
 // object's storage and alarm. The Worker passes each job to `run`. Decision 16 explains the design.
 
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'

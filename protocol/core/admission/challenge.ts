@@ -15,8 +15,8 @@
 // To request a pass without a proof of work, a client may also make a challenge itself. Such a
 // challenge has its own scope, and only its time is checked.
 
-import { equalBytes, Reader, Writer } from '../base/bytes.ts'
-import { fromBase64url } from '../base/encoding.ts'
+import { equalBytes, Reader, Writer } from '../base/formats/bytes.ts'
+import { fromBase64url } from '../base/formats/encoding.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import type { Hash } from '../crypto/suite.ts'
 import { acceptedKeys, type EdgeKeys, type KeyRing, mac } from './keys.ts'

@@ -7,8 +7,8 @@
 // fingerprint differs (docs/decisions/0002-access.md).
 
 import { sha256 } from '@noble/hashes/sha2.js'
-import { utf8 } from '../base/bytes.ts'
-import { toBase64url } from '../base/encoding.ts'
+import { utf8 } from '../base/formats/bytes.ts'
+import { toBase64url } from '../base/formats/encoding.ts'
 import { memoized } from '../edge/settings/setting-types.ts'
 
 /** Add a setting here if changing it can cause a previously admitted client to be refused. */

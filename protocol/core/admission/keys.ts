@@ -1,7 +1,7 @@
 // Derives the edge's keys from its secret: one key for passes, and one key per day for challenges.
 
-import { BoundedMap } from '../base/bounded-map.ts'
-import { utf8, Writer } from '../base/bytes.ts'
+import { BoundedMap } from '../base/containers/bounded-map.ts'
+import { utf8, Writer } from '../base/formats/bytes.ts'
 import { DAY_MS } from '../base/units.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'

@@ -1,8 +1,8 @@
 // Decides whether to issue a pass in response to a client's request (pass-request.ts), and limits
 // how often one challenge can be used for that.
 
-import { concat, Reader, utf8 } from '../base/bytes.ts'
-import { toBase64url } from '../base/encoding.ts'
+import { concat, Reader, utf8 } from '../base/formats/bytes.ts'
+import { toBase64url } from '../base/formats/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { isEphemeral } from '../crypto/identity-keys.ts'
 import { type Hash, SIZES, type Suite } from '../crypto/suite.ts'

@@ -16,7 +16,7 @@
 // The audience is signed so that a malicious edge cannot forward another edge's challenge to its
 // own clients and use their signatures there.
 
-import { concat, utf8, Writer } from '../base/bytes.ts'
+import { concat, utf8, Writer } from '../base/formats/bytes.ts'
 import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'
 import { isEphemeral } from '../crypto/identity-keys.ts'
 import type { Hash, IdentityKey } from '../crypto/suite.ts'

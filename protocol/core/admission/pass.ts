@@ -6,8 +6,8 @@
 // These 63 bytes are exactly 84 characters of base64url, so a pass has only one valid encoding. The
 // expiry is in seconds.
 
-import { equalBytes, Reader, utf8, Writer } from '../base/bytes.ts'
-import { fromBase64url, toBase64url } from '../base/encoding.ts'
+import { equalBytes, Reader, utf8, Writer } from '../base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../base/formats/encoding.ts'
 import { NETWORK_LABEL } from '../crypto/contexts.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'

@@ -7,7 +7,7 @@
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 
 import { decay } from '../base/backoff.ts'
-import { utf8 } from '../base/bytes.ts'
+import { utf8 } from '../base/formats/bytes.ts'
 import { SECOND_MS } from '../base/units.ts'
 import type { Hash } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'

@@ -1,7 +1,7 @@
 // Reads a stream of untrusted length into memory. Like promises.ts, this is a helper for hosts, and
 // machines never import it.
 
-import { concat } from './bytes.ts'
+import { concat } from './formats/bytes.ts'
 
 /**
  * The part of `ReadableStream` that is needed here. protocol/ is compiled without the DOM's types.

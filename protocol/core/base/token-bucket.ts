@@ -1,7 +1,7 @@
 // A token bucket stored as a single number, `paidUntilMs`: the time at which the bucket will be
 // full again (the GCRA algorithm). This fits into a socket's attachment, and needs no refill timer.
 
-import { BoundedMap } from './bounded-map.ts'
+import { BoundedMap } from './containers/bounded-map.ts'
 
 export interface Rate {
   readonly perSecond: number

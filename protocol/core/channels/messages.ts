@@ -8,9 +8,9 @@
 // 4. the body, whose first value shows which kind of message it is.
 
 import { POSITION, type Position } from '../../rooms/delivery/frames.ts'
-import { encode, tryDecode, unlessMalformed } from '../base/basic-codecs.ts'
-import { concat } from '../base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../base/cbor.ts'
+import { encode, tryDecode, unlessMalformed } from '../base/formats/basic-codecs.ts'
+import { concat } from '../base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../base/formats/cbor.ts'
 
 /** Maximum length of a channel's name. Every message carries that name. */
 export const CHANNEL_NAME_LENGTH_MAX = 128

@@ -2,7 +2,7 @@
 // context, so a peer cannot be tricked into signing something for a different purpose. The number
 // is the protocol version. Features have their own files, such as protocol/mail/crypto/labels.ts.
 
-import { utf8 } from '../base/bytes.ts'
+import { utf8 } from '../base/formats/bytes.ts'
 
 /** The signature contexts of the core. Features cannot sign with them. */
 export const CONTEXTS = {

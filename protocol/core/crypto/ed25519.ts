@@ -1,8 +1,8 @@
 // Ed25519, for messages that are too small and too frequent for an ML-DSA signature of 3,309 bytes.
 // It is not post-quantum, so it never signs anything that must last.
 
-import { concat } from '../base/bytes.ts'
-import { fromBase64url, fromHex } from '../base/encoding.ts'
+import { concat } from '../base/formats/bytes.ts'
+import { fromBase64url, fromHex } from '../base/formats/encoding.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
 
 /** WebCrypto imports an Ed25519 seed only as PKCS #8 (RFC 8410). */

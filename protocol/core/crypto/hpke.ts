@@ -1,6 +1,6 @@
 // Single-shot HPKE (RFC 9180) with one cipher suite, in base mode and PSK mode.
 
-import { concat, utf8 } from '../base/bytes.ts'
+import { concat, utf8 } from '../base/formats/bytes.ts'
 import { type KemKeyPair, SIZES, type Suite } from './suite.ts'
 
 /** The ids of X-Wing (0x647a), HKDF-SHA256 (0x0001) and ChaCha20-Poly1305 (0x0003). */

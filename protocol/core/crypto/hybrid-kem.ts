@@ -6,8 +6,8 @@
 
 import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
 import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
-import { concat } from '../base/bytes.ts'
-import { fromBase64url, fromHex } from '../base/encoding.ts'
+import { concat } from '../base/formats/bytes.ts'
+import { fromBase64url, fromHex } from '../base/formats/encoding.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, checkSize, type Kem, SIZES, type Suite } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'

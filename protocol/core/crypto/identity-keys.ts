@@ -17,7 +17,7 @@
 // the place of the ML-DSA key and its hash, and pad each signature, so that all formats have one
 // size. The kind is part of the id, so nobody can pass off a persistent identity as ephemeral.
 
-import { concat } from '../base/bytes.ts'
+import { concat } from '../base/formats/bytes.ts'
 import { ED25519_SEED_LABEL, ML_DSA_SEED_LABEL } from './contexts.ts'
 import type { Ed25519, Ed25519Key } from './ed25519.ts'
 import {

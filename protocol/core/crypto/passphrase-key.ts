@@ -1,7 +1,7 @@
 // Derives a key from text that a person types: the passphrase of an identity, or the password of a
 // room.
 
-import { utf8 } from '../base/bytes.ts'
+import { utf8 } from '../base/formats/bytes.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { SIZES } from './suite.ts'
 

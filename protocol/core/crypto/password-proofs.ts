@@ -4,8 +4,8 @@
 
 import { hmac } from '@noble/hashes/hmac.js'
 import { sha256 } from '@noble/hashes/sha2.js'
-import { concat, utf8 } from '../base/bytes.ts'
-import { toBase64url } from '../base/encoding.ts'
+import { concat, utf8 } from '../base/formats/bytes.ts'
+import { toBase64url } from '../base/formats/encoding.ts'
 import type { EndpointIds } from '../identity/credentials.ts'
 
 export const PROOF_BYTES = 32

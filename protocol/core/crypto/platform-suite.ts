@@ -2,8 +2,8 @@
 // implementation of both. There is deliberately no JavaScript fallback, because a single signature
 // in JavaScript would exceed a Worker's CPU limit on the Free plan.
 
-import { utf8 } from '../base/bytes.ts'
-import { toHex } from '../base/encoding.ts'
+import { utf8 } from '../base/formats/bytes.ts'
+import { toHex } from '../base/formats/encoding.ts'
 import { nativeEd25519 } from './ed25519.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, type Hash, type MlDsa, type Suite } from './suite.ts'

@@ -2,7 +2,7 @@
 // proof or the room's address can test guesses against it, so the key is deliberately slow to
 // derive, unless the password is unguessable.
 
-import { concat, utf8 } from '../base/bytes.ts'
+import { concat, utf8 } from '../base/formats/bytes.ts'
 import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
 

@@ -1,9 +1,9 @@
 // Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and
 // suite-selector.ts falls back to JavaScript.
 
-import { BoundedMap } from '../base/bounded-map.ts'
-import { concat } from '../base/bytes.ts'
-import { fromBase64url, toMapKey } from '../base/encoding.ts'
+import { BoundedMap } from '../base/containers/bounded-map.ts'
+import { concat } from '../base/formats/bytes.ts'
+import { fromBase64url, toMapKey } from '../base/formats/encoding.ts'
 import { nativeEd25519 } from './ed25519.ts'
 import { identitySignatures } from './identity-keys.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'

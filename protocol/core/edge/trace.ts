@@ -1,7 +1,7 @@
 // The formats and limits of traces, logs and metrics. The limits ensure that monitoring a request
 // costs less than serving it.
 
-import { toHex } from '../base/encoding.ts'
+import { toHex } from '../base/formats/encoding.ts'
 
 /**
  * Maximum number of spans exported per request, which is enough for 32 object calls. Further spans

@@ -1,7 +1,7 @@
 // Verifies the Ed25519 signatures that a peer makes with `signCompact`. They need only the preimage
 // of the peer's id, and not its whole public key. See crypto/identity-keys.ts for the format.
 
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/formats/bytes.ts'
 import { compactSignedBytes, KEY_HEADER_BYTES } from '../crypto/identity-keys.ts'
 import { SIZES, type Suite } from '../crypto/suite.ts'
 import { peerIdOfPreimage } from './keys.ts'

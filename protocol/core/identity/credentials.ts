@@ -8,8 +8,8 @@
 //   ephemeral    preimage 65 ‖ hash of the session secret 16
 //   persistent   the same ‖ connection key 32 ‖ compact signature of that key 64
 
-import * as t from '../base/basic-codecs.ts'
-import { concat, equalBytes } from '../base/bytes.ts'
+import * as t from '../base/formats/basic-codecs.ts'
+import { concat, equalBytes } from '../base/formats/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { compactSignedBytes, isEphemeral, KEY_HEADER_BYTES } from '../crypto/identity-keys.ts'
 import { type IdentityKey, SIZES, type Suite } from '../crypto/suite.ts'

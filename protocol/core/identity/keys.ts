@@ -1,7 +1,7 @@
 // The keys of a peer's identity. The peer id is a hash of its kind and of both its public keys
 // (crypto/identity-keys.ts).
 
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/formats/bytes.ts'
 import { PEER_ID_LABEL, SESSION_LABEL, SESSION_SECRET_LABEL } from '../crypto/contexts.ts'
 import { toIdPreimage } from '../crypto/identity-keys.ts'
 import {

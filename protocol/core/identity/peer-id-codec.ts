@@ -1,7 +1,7 @@
 // Turns the text of a peer id back into bytes. This has its own file because only features need it,
 // so a chat does not download it.
 
-import type { Codec } from '../base/basic-codecs.ts'
+import type { Codec } from '../base/formats/basic-codecs.ts'
 import { BASE32_ALPHABET, checkPeerId, PEER_ID_BYTES, type PeerId, peerIdText } from './peer-id.ts'
 
 /** A peer id as a field of a binary format. */

@@ -1,7 +1,7 @@
 // A peer id is a SHA-256 hash of the peer's public signing keys. It takes 32 bytes on the wire. As
 // text, it is the multibase base32 form of that multihash, which is how IPFS tools print it.
 
-import { concat } from '../base/bytes.ts'
+import { concat } from '../base/formats/bytes.ts'
 
 declare const peerIdBrand: unique symbol
 /**

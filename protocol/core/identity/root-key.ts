@@ -1,7 +1,7 @@
 // The root seed of a persistent identity, and the labels of the keys that depend on it. They are
 // separate from keys.ts, so that a page without a persistent identity does not download them.
 
-import { utf8 } from '../base/bytes.ts'
+import { utf8 } from '../base/formats/bytes.ts'
 import { checkSize, SIZES, type Suite } from '../crypto/suite.ts'
 import { identityFromSeed, type Signer } from './keys.ts'
 

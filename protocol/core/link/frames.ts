@@ -1,7 +1,7 @@
 // What a link hands to its carriers, and what is inside a sealed frame. WIRE.md has examples.
 
-import * as t from '../base/basic-codecs.ts'
-import { u64 } from '../base/codec.ts'
+import * as t from '../base/formats/basic-codecs.ts'
+import { u64 } from '../base/formats/codec.ts'
 import { REJECTION } from '../wire/frame-registry.ts'
 
 /** Each lane has its own order and window, so none of them waits for another. */

@@ -2,7 +2,7 @@
 // messages. A message is acknowledged only once it is settled. It counts against the sender's
 // window until it has been read.
 
-import { concat } from '../base/bytes.ts'
+import { concat } from '../base/formats/bytes.ts'
 import type { PathName } from '../base/traffic.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { Lane, PartOf } from './frames.ts'

@@ -14,12 +14,12 @@
 // 5. A `wake` at `wakeAtMs` always changes the state, so the machine cannot spin.
 
 import { backoffMs } from '../base/backoff.ts'
-import * as t from '../base/basic-codecs.ts'
-import { BoundedMap } from '../base/bounded-map.ts'
-import { Writer } from '../base/bytes.ts'
+import { BoundedMap } from '../base/containers/bounded-map.ts'
+import type { Priority } from '../base/containers/priority-queue.ts'
 import type { DropReason } from '../base/drops.ts'
+import * as t from '../base/formats/basic-codecs.ts'
+import { Writer } from '../base/formats/bytes.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import type { Priority } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'

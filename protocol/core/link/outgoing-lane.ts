@@ -6,8 +6,8 @@
 // merely slow therefore gets nothing twice.
 
 import { backoffMs } from '../base/backoff.ts'
-import { type Priority, PriorityQueue } from '../base/priority-queue.ts'
-import { Queue } from '../base/queue.ts'
+import { type Priority, PriorityQueue } from '../base/containers/priority-queue.ts'
+import { Queue } from '../base/containers/queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER, NO_BYTES } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'

@@ -16,7 +16,7 @@
 // loop.
 
 import { backoffMs } from '../base/backoff.ts'
-import { lookUpName } from '../base/bytes.ts'
+import { lookUpName } from '../base/formats/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'

@@ -3,8 +3,8 @@
 // frames on a socket, each stream frame encodes its own length. This code is loaded only when
 // streams are used.
 
-import type { Writer } from '../base/bytes.ts'
-import * as t from '../base/codec.ts'
+import type { Writer } from '../base/formats/bytes.ts'
+import * as t from '../base/formats/codec.ts'
 
 /** These numbers are distinct from those of all other frames. README.md has an example of each. */
 export const STREAM_FRAME = {

@@ -26,8 +26,8 @@
 //    received all its bytes, and had not stopped reading. The link's own acknowledgement proves
 //    none of that.
 
-import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
+import { unlessMalformed } from '../base/formats/basic-codecs.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
 import { ExtraConnections } from './extra-connections.ts'

@@ -8,8 +8,8 @@
 // A stream's `pendingBytes` wait to be sent, and its `sendableBytes` are the part that the peer
 // has room for. A stream is *full* when so much is pending that its writer should pause.
 
-import { Writer } from '../base/bytes.ts'
-import { Queue } from '../base/queue.ts'
+import { Queue } from '../base/containers/queue.ts'
+import { Writer } from '../base/formats/bytes.ts'
 import {
   DATA_HEADER_BYTES,
   FRAME_BYTES_MAX,

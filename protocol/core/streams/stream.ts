@@ -10,8 +10,8 @@
 //   unconfirmed  our `end` frame has been sent, and the peer has not confirmed it yet
 //   done         the peer has confirmed it, or either side has aborted
 
-import type { Writer } from '../base/bytes.ts'
-import { Queue } from '../base/queue.ts'
+import { Queue } from '../base/containers/queue.ts'
+import type { Writer } from '../base/formats/bytes.ts'
 import { KIB, NO_BYTES } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import type { StreamFrame } from './frames.ts'

@@ -1,8 +1,8 @@
 // A WebSocket message contains either one frame or a batch of frames. Batching saves money, because
 // Cloudflare charges per message.
 
-import { unlessMalformed } from '../base/basic-codecs.ts'
-import { Reader, WireError, Writer } from '../base/bytes.ts'
+import { unlessMalformed } from '../base/formats/basic-codecs.ts'
+import { Reader, WireError, Writer } from '../base/formats/bytes.ts'
 import { FRAME } from './frame-registry.ts'
 
 /**

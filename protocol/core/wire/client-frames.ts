@@ -5,7 +5,7 @@
 // Times are those of the room's clock, which never gives the same time twice, so they also say in
 // which order things have happened.
 
-import * as t from '../base/basic-codecs.ts'
+import * as t from '../base/formats/basic-codecs.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import { FRAME, MEMBER_STATE, REFUSAL, SESSION_BYTES } from './frame-registry.ts'
 

@@ -5,7 +5,7 @@
 // (feature-message.ts). That has its own type, the length of the feature's name, the name, and the
 // content. In the notice, the content is empty.
 
-import { concat } from '../base/bytes.ts'
+import { concat } from '../base/formats/bytes.ts'
 import { SERVICE_FEATURE_ABSENT, SERVICE_FEATURE_EXPECTED } from './frame-registry.ts'
 
 const NAME_LENGTH_AT = 1

@@ -1,7 +1,7 @@
 // A message from a feature to the same feature on another peer. It carries the feature's name, so
 // the core needs no registry of features.
 
-import * as t from '../base/codec.ts'
+import * as t from '../base/formats/codec.ts'
 import { SERVICE_FEATURE } from './frame-registry.ts'
 
 const MESSAGE = t.prefixed(

@@ -2,8 +2,8 @@
 // `join`, with which a client asks to enter a room. Only the edge reads a join, so a page does not
 // load this file.
 
-import * as t from '../base/basic-codecs.ts'
-import { WireError } from '../base/bytes.ts'
+import * as t from '../base/formats/basic-codecs.ts'
+import { WireError } from '../base/formats/bytes.ts'
 import { CLIENT_LAYOUTS, mark, peer } from './client-frames.ts'
 import { FRAME } from './frame-registry.ts'
 import { type Join, writeJoin } from './join-request.ts'

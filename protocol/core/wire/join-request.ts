@@ -1,8 +1,8 @@
 // Writes the request with which a client joins a room or another object at the edge. frames.ts
 // reads it.
 
-import { Writer } from '../base/bytes.ts'
-import { toBase64url } from '../base/encoding.ts'
+import { Writer } from '../base/formats/bytes.ts'
+import { toBase64url } from '../base/formats/encoding.ts'
 
 /** The WebSocket subprotocol of this version. */
 export const SUBPROTOCOL = 'waypost.1'

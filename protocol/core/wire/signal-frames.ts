@@ -3,7 +3,7 @@
 //
 // `connection` is a random number that the offerer gives to each connection.
 
-import * as t from '../base/basic-codecs.ts'
+import * as t from '../base/formats/basic-codecs.ts'
 import { DECLINE } from './frame-registry.ts'
 
 const description = { connection: t.u32, sdp: t.text }

@@ -8,10 +8,10 @@
 //
 // Anything else is a protocol error and ends the exchange with this peer.
 
-import { badValue } from '../../core/base/basic-codecs.ts'
-import { Reader, WireError, Writer } from '../../core/base/bytes.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
-import { FrameSplitter } from '../../core/base/frame-splitter.ts'
+import { badValue } from '../../core/base/formats/basic-codecs.ts'
+import { Reader, WireError, Writer } from '../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
+import { FrameSplitter } from '../../core/base/formats/frame-splitter.ts'
 import { MIB } from '../../core/base/units.ts'
 import { KEY_BYTES } from '../key-space.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'

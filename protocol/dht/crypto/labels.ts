@@ -1,7 +1,7 @@
 // Domain separation for the DHT's signatures and hashes. The hash labels carry no version number,
 // so that keys stay the same across protocol versions.
 
-import { utf8 } from '../../core/base/bytes.ts'
+import { utf8 } from '../../core/base/formats/bytes.ts'
 
 /**
  * Signature context of records. Applications can put any bytes in a record, so a record's signature

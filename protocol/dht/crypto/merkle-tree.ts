@@ -10,7 +10,7 @@
 // promises than on hashing.
 
 import { type Sha256Block, sha256Block } from '../../core/admission/proof-of-work-solver.ts'
-import { concat, equalBytes } from '../../core/base/bytes.ts'
+import { concat, equalBytes } from '../../core/base/formats/bytes.ts'
 
 const HASH_BYTES = 32
 const BLOCK_BYTES = 64

@@ -2,7 +2,7 @@
 // list. The edge receives and verifies the whole list, while a reader only needs the head, one key
 // and its Merkle path.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Signer } from '../../core/identity/keys.ts'
 import { compareBytes } from '../key-space.ts'

@@ -3,7 +3,7 @@
 //
 // Checks run cheapest first: length, layout, time, key and finally the signature.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Signer } from '../../core/identity/keys.ts'

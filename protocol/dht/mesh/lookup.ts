@@ -2,8 +2,8 @@
 // each of which starts at a different neighbour, so that a malicious node on one path cannot hide a
 // record.
 
-import { equalBytes } from '../../core/base/bytes.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { compareVersions } from '../records/precedence.ts'

@@ -15,7 +15,7 @@
 // 4. Neighbours can make this node use only a bounded amount of memory. There are limits on the
 //    number of neighbours, pending requests, running verifications and stored records.
 
-import { toBase64url } from '../../core/base/encoding.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'

@@ -1,7 +1,7 @@
 // Encodes and decodes the messages between neighbours in the mesh. Trailing bytes make a message
 // malformed. README.md has an example of each message.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { KIB } from '../../core/base/units.ts'
 import { bigU64 } from '../records/layout.ts'
 import type { Key } from '../types.ts'

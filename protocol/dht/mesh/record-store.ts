@@ -2,7 +2,7 @@
 // provider entries. When the store is full, it evicts the keys that are farthest from this node's
 // id.
 
-import { toBase64url } from '../../core/base/encoding.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { MIB } from '../../core/base/units.ts'
 import { compareDistance } from '../key-space.ts'

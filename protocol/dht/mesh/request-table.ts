@@ -3,8 +3,8 @@
 // has to go, requests need no sender address and answers need no route. A request that is hedged
 // has several transmissions.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { addToCount } from '../../core/base/collections.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
+import { addToCount } from '../../core/base/containers/collections.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { MeshAnswer, MeshRequest } from './messages.ts'
 import type { RoutingEntry } from './routing-table.ts'

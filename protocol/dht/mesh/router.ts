@@ -8,7 +8,7 @@
 // so do a hedge and a retry after a forged record or a doubtful "not found". Other retries are
 // free.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
 import {

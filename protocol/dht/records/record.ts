@@ -2,7 +2,7 @@
 // first byte. Only the layout is checked here; digests, signatures and lifetimes are verified in
 // protocol/dht/crypto/.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { DHT_IPNS_BYTES_MAX, DHT_VALUE_BYTES_MAX } from '../limits.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 import { checkArgument, isTtl } from './layout.ts'

@@ -15,8 +15,8 @@
 //   public key   1985      the signer's
 //   signature    3309      over everything above, except the tag
 
-import { concat } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX, DHT_NAME_BYTES_MAX, DHT_SALT_BYTES_MAX } from '../limits.ts'
 import {
   bigU64,

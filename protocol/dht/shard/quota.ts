@@ -12,7 +12,7 @@
 // The head of a provider list is stored and charged once, so this class also counts the rows that
 // refer to it.
 
-import { toMapKey } from '../../core/base/encoding.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { REGIONS, type Region } from '../../core/edge/regions.ts'
 import type { ShardConfig } from './config.ts'

@@ -7,7 +7,7 @@
 // The shard's machine (machine.ts) first calls `listMissingLookups`, asks the parent for those, and
 // puts the results in `InheritedRows`. After that, the view can answer every read synchronously.
 
-import { toMapKey } from '../../core/base/encoding.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance } from '../key-space.ts'
 import { DHT_CLOSEST_MAX } from '../limits.ts'

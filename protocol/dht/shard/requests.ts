@@ -5,8 +5,8 @@
 // constantly. A refresh is therefore skipped while the stored record still has enough lifetime
 // left.
 
-import { equalBytes } from '../../core/base/bytes.ts'
-import { toMapKey } from '../../core/base/encoding.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
 import { compareBytes, hasPrefix, rootPrefix } from '../key-space.ts'
 import { DHT_CLOSEST_MAX, DHT_TTL_MS_MAX } from '../limits.ts'

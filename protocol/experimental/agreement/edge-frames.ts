@@ -1,7 +1,7 @@
 // The frames that the edge sends on the socket of an agreement. Peers send their messages
 // (crypto/wire.ts) without such a frame around them.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 
 /** The type bytes start here, so that they differ from that of the core's refusal frame. */

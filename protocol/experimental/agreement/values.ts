@@ -7,8 +7,8 @@
 // - An application's key has the encoded bytes, because decoding can make a hostile value many
 //   times larger.
 
-import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
-import * as t from '../../core/base/codec.ts'
+import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 import { listedMembers } from './epoch.ts'

@@ -2,7 +2,7 @@
 // other's tasks, and keep copies of saved vectors. Each frame is one byte for its kind, followed by
 // the fields listed in `FRAME`. Peers are identified by their connection ids.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { PEERS_MAX } from './limits.ts'
 
 export const TRACE_ID_BYTES = 16

@@ -4,8 +4,8 @@
 // state of the data after that batch is a *checkpoint*. The result depends only on the vertices,
 // the previous checkpoint and the application's `apply`, so it is the same for all members.
 
-import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
-import * as t from '../../core/base/codec.ts'
+import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import {
   CHECKPOINT,
   type Checkpoint,

@@ -12,7 +12,7 @@
 // other members fetch each decided batch from one validator, and check it against the decision. A
 // member that is far behind may skip to a checkpoint instead.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { type Batch, FIRST_CHECKPOINT } from './batch.ts'
 import { BatchHistory } from './batch-history.ts'

@@ -3,7 +3,7 @@
 // the same order. `changesToReport` tells a member what to report, `isValidChange` checks a
 // report, and `applyChange` applies it to the shared state.
 
-import { encodeCbor } from '../../core/base/cbor.ts'
+import { encodeCbor } from '../../core/base/formats/cbor.ts'
 import { isPeerId } from '../../core/identity/peer-id.ts'
 
 /** Maximum encoded size of a change, so that no member can announce a huge list of capabilities. */

@@ -5,7 +5,7 @@
 // that it lacks are usually among them, and an answer would only add to them. So it works off the
 // backlog first, asks one peer at a time, and waits longer after each request.
 
-import { pickOne } from '../../core/base/collections.ts'
+import { pickOne } from '../../core/base/containers/collections.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 

@@ -2,7 +2,7 @@
 // The members vote (see protocol/experimental/agreement) to make a *batch* of vertices final, and
 // the state after it is a *checkpoint*.
 
-import type { Infer } from '../../core/base/codec.ts'
+import type { Infer } from '../../core/base/formats/codec.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Apply, Batch } from './batch.ts'
 import type * as wire from './crypto/wire.ts'

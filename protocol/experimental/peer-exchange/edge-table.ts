@@ -4,7 +4,7 @@
 // A client cannot tell good edges from bad ones. It therefore ranks edges by their number of
 // referrers, and lets each referrer vouch for only a few edges.
 
-import { pickOne } from '../../core/base/collections.ts'
+import { pickOne } from '../../core/base/containers/collections.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import {
   EDGE_REFERRERS_MAX,

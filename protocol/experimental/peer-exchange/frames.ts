@@ -3,7 +3,7 @@
 // themselves) that it knows. The answer repeats the request's random token. Messages larger than
 // the largest valid one are rejected without being parsed.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { EDGE_URL_LENGTH_MAX, OWN_EDGES_MAX } from '../../core/failover/limits.ts'
 import { SIGNED_RECORD_BYTES_MAX } from '../../dht/records/signed-record.ts'
 

@@ -13,8 +13,8 @@
 //    supplied are removed.
 // 3. An unsolicited answer changes nothing.
 
-import { equalBytes } from '../../core/base/bytes.ts'
-import { shuffled } from '../../core/base/collections.ts'
+import { shuffled } from '../../core/base/containers/collections.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
 import { type Machine, randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { OWN_EDGES_MAX } from '../../core/failover/limits.ts'

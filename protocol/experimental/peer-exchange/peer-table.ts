@@ -5,7 +5,7 @@
 // An entry counts against the quota of the referrer that supplied it first, so a referrer that
 // supplies a thousand peers displaces only its own entries.
 
-import { pickOne, shuffled } from '../../core/base/collections.ts'
+import { pickOne, shuffled } from '../../core/base/containers/collections.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { compareVersions, type Version } from '../../dht/records/precedence.ts'
 

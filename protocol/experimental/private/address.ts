@@ -3,7 +3,7 @@
 //
 //   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ expiry 4
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 

@@ -4,8 +4,8 @@
 //
 // Each frame is one byte for its kind, counted from 1, followed by the fields listed in `FRAME`.
 
-import { concat } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { parsePeerId, peerIdCodec } from '../../core/identity/peer-id-codec.ts'

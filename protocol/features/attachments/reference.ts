@@ -1,10 +1,10 @@
 // Validates the reference of an attachment. References come from other users, so no field can be
 // trusted: the ids become parts of a URL, and the name and the type end up in the page.
 
-import { fromBase64url } from '../../core/base/encoding.ts'
 import { inertType, safeFileName } from '../../core/base/file-labels.ts'
+import { fromBase64url } from '../../core/base/formats/encoding.ts'
+import { jsonFields } from '../../core/base/formats/parsing.ts'
 import { isRoomName } from '../../core/base/names.ts'
-import { jsonFields } from '../../core/base/parsing.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { ATTACHMENT_BYTES_MAX, ATTACHMENT_ID_BYTES } from './limits.ts'
 

@@ -3,7 +3,7 @@
 // backoff, and one that is avoided is excluded for a fixed time.
 
 import { backoffMs } from '../../core/base/backoff.ts'
-import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { RETRY_MS } from './limits.ts'
 

@@ -15,7 +15,7 @@
 // 2. An offer names only members that share a room with its receiver.
 // 3. The end that follows requests never returns to a circuit that has failed.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
 import { KeyedRateLimiter } from '../../core/base/token-bucket.ts'
 import type { Region } from '../../core/edge/regions.ts'
 import { relayScore } from '../../core/edge/relay-score.ts'

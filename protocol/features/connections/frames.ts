@@ -1,7 +1,7 @@
 // Defines the frames that the connections feature exchanges with other peers. README.md describes
 // their layout.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { REGIONS } from '../../core/edge/regions.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'

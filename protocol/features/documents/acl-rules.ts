@@ -3,7 +3,7 @@
 // if that change is not allowed. Nothing here modifies the ACL. The fields of a body are read in
 // the order in which they lie on the wire.
 
-import { equalBytes, type Reader } from '../../core/base/bytes.ts'
+import { equalBytes, type Reader } from '../../core/base/formats/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { type AclChange, type AclSlot, type EnvelopeLocation, isPasswordSlot } from './acl-slot.ts'
 import {

@@ -6,8 +6,8 @@
 // would make (acl-rules.ts), and `apply` makes it once the caller has verified the signatures.
 // A slot is active from the version `since`, and ends at `until`, which is infinite until then.
 
-import { equalBytes, Reader } from '../../core/base/bytes.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
+import { equalBytes, Reader } from '../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import { copiesAccessHash, decideChange, isAllowedWhileDeleted } from './acl-rules.ts'
 import type { AclChange, AclSlot, EnvelopeLocation, KeyRotation } from './acl-slot.ts'
 import { type EntryFields, isEdit, type LogEntry, ZERO_HASH } from './entry.ts'

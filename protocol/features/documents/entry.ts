@@ -1,8 +1,8 @@
 // The layout of a document's signed entries, and of their bodies. The ACL and the log share the
 // type `LogEntry`.
 
-import { equalBytes, WireError } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { equalBytes, WireError } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 
 const FORMAT = 1

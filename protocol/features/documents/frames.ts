@@ -1,10 +1,10 @@
 // Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
 // payload. What the number means depends on the type (see `TYPES`).
 
-import { Reader, utf8 } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
 import type { DeclaredClaims } from '../../core/base/declarations.ts'
-import { unlessThrown } from '../../core/base/parsing.ts'
+import { Reader, utf8 } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
+import { unlessThrown } from '../../core/base/formats/parsing.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 

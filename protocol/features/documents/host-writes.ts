@@ -1,7 +1,7 @@
 // Reads the writes that a `hostMap` stores, for the client and for `waypost/server`.
 // client/features/documents/views/host-map.ts explains the design.
 
-import { tryDecodeCbor } from '../../core/base/cbor.ts'
+import { tryDecodeCbor } from '../../core/base/formats/cbor.ts'
 
 /** Each key's value, encoded as CBOR. */
 export type EncodedValues = ReadonlyMap<string, Uint8Array>

@@ -1,8 +1,8 @@
 // The reasons why a document cannot sync or save, and the errors that report them to the
 // application.
 
-import { WireError } from '../../core/base/bytes.ts'
 import { type ErrorCode, hasErrorCode, WaypostError } from '../../core/base/errors.ts'
+import { WireError } from '../../core/base/formats/bytes.ts'
 import type { RequestResult } from './frames.ts'
 
 interface Description {

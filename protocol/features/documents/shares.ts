@@ -5,8 +5,8 @@
 // The recipient deletes the share once the catalogue lists the document, so the limits below apply
 // only to documents that have never been opened.
 
-import { utf8 } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { utf8 } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 
 /** Longer names are shortened in a share. */

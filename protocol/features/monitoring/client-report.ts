@@ -2,9 +2,9 @@
 // its messages were delivered, and counters for its offline time, path changes and errors. It is
 // sent as a message to the room's `network` feature. See README.md.
 
-import { unlessMalformed } from '../../core/base/basic-codecs.ts'
-import { Reader, Writer } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { unlessMalformed } from '../../core/base/formats/basic-codecs.ts'
+import { Reader, Writer } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import type { LinkQuality } from '../../core/link/link-meter.ts'
 import { REPORT_LINKS_MAX } from './limits.ts'
 

@@ -2,8 +2,8 @@
 // its own condition, and reports it to one of its rooms whenever it changes. A healthy client
 // without a backlog therefore sends nothing. See README.md.
 
-import * as t from '../../core/base/codec.ts'
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
 import { BACKLOG_MIN, LOSS_HEALTHY, ROUND_TRIP_HEALTHY_MS } from './limits.ts'
 

@@ -1,7 +1,7 @@
 // Builds the responses of /network/health and /network/queue/stats from a network's metrics.
 // `everyMs` is the reporting period.
 
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../../core/base/units.ts'
 import { VERSION } from '../../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../../core/edge/metrics.ts'

@@ -6,7 +6,7 @@
 // state is therefore kept there, as one note per socket. The room's own state has no other place,
 // so it is saved in one of those notes.
 
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { FULL_BUCKET, take } from '../../core/base/token-bucket.ts'
 import { addMetric, addMetrics, type Metrics } from '../../core/edge/metrics.ts'
 import { LINK_QUEUE_MESSAGES_MAX } from '../../core/link/limits.ts'

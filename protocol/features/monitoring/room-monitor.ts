@@ -2,7 +2,7 @@
 // sends one whenever its members change, and otherwise at its first event after a reporting period
 // has passed. Joins that follow each other closely share a summary.
 
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import { peerIdText } from '../../core/identity/peer-id.ts'
 import {

@@ -2,7 +2,7 @@
 // outside links, which lead to fellow subscribers of a topic who share no room with the client. It
 // has a codec of its own, so that a page without tracing or topics does not download it.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 import { counterCodec, millisecondsCodec } from './client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'

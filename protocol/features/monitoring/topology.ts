@@ -4,8 +4,8 @@
 // A network that is too large to show is sampled by taking the peers with the smallest ids. Ids are
 // hashes, so that sample is fair, and it is the same in every response.
 
+import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { withoutPasswordTag } from '../../core/base/names.ts'
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { addMetrics } from '../../core/edge/metrics.ts'
 import type { LinkQuality } from '../../core/link/link-meter.ts'

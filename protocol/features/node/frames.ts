@@ -1,8 +1,8 @@
 // Framing on TCP connections: one byte for the kind, three for the length, and then the payload.
 // README.md describes each kind.
 
-import { WireError } from '../../core/base/bytes.ts'
-import { FrameSplitter } from '../../core/base/frame-splitter.ts'
+import { WireError } from '../../core/base/formats/bytes.ts'
+import { FrameSplitter } from '../../core/base/formats/frame-splitter.ts'
 
 /** A kind's index in this list is the first byte of its frames. */
 const KINDS = ['control', 'bulk', 'datagram', 'hello', 'chosen', 'introduction'] as const

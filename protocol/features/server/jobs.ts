@@ -1,9 +1,9 @@
 // Defines the backend's jobs. Both a job and its outcome are encoded as CBOR, so the Worker that
 // passes them on need not look inside them.
 
-import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../../core/base/errors.ts'
-import type { Priority } from '../../core/base/priority-queue.ts'
+import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { Payer } from '../../core/edge/budget/payer.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'

@@ -2,8 +2,8 @@
 // frame has a type (1 byte), a length (2 bytes) and a payload. One message on a socket or link may
 // hold several frames.
 
-import { Reader } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { Reader } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
 import {
   CERTIFICATE_ID_BYTES,

@@ -5,10 +5,10 @@
 //
 // An endorsement is the edge's signature, followed by the user as JSON.
 
-import { concat, Reader, WireError } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
-import { fromHex, toHex } from '../../core/base/encoding.ts'
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
+import { concat, Reader, WireError } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
+import { fromHex, toHex } from '../../core/base/formats/encoding.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES, type PeerId } from '../../core/identity/peer-id.ts'
 import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'

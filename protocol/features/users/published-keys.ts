@@ -1,7 +1,7 @@
 // The public keys that a user's identity publishes in the edge's user directory.
 
-import { utf8 } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { utf8 } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 
 /** The context in which an identity signs its sealing key. */

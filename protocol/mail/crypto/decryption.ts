@@ -8,8 +8,8 @@
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the
 // envelope. A helper that can fail returns either its result or a `DropReason`, which is a string.
 
-import { equalBytes } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import { DROP, type Dropped, type DropReason, dropped, isDropReason } from './drops.ts'

@@ -9,8 +9,8 @@
 // introduction. The decoy keeps an observer from telling the two kinds apart. The smallest size has
 // no decoy, because it is too small for a first message anyway.
 
-import { concat } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { type Psk, schedule } from '../../core/crypto/hpke.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_ENVELOPE_SIZES } from '../limits.ts'

@@ -1,7 +1,7 @@
 // Domain separation labels for mail's hashes, keys and signatures. Each label is used for only one
 // purpose, and is followed only by fixed-length data.
 
-import { utf8 } from '../../core/base/bytes.ts'
+import { utf8 } from '../../core/base/formats/bytes.ts'
 
 /** Signature context for prekeys, which only their owner may publish. */
 export const SIGN_PREKEYS = utf8('waypost/1 prekeys')

@@ -1,7 +1,7 @@
 // Field sizes and helpers shared by the binary formats of mail encryption.
 
-import { concat, Reader } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat, Reader } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { HOUR_MS, KIB } from '../../core/base/units.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
 

@@ -2,8 +2,8 @@
 // publication, and gives each new sender a bundle from it. The sender verifies the bundle again
 // before using any key in it.
 
-import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat, equalBytes, utf8 } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'

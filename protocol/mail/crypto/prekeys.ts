@@ -4,8 +4,8 @@
 // more, and a one-time prekey is also erased as soon as it has been used. Times are in hours since
 // 1970.
 
-import { concat, equalBytes } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat, equalBytes } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Signer } from '../../core/identity/keys.ts'

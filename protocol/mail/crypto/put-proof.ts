@@ -12,7 +12,7 @@ import { checkChallenge, isAdmissionRefusal } from '../../core/admission/challen
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { SCOPE } from '../../core/admission/limits.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
-import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { Reader, utf8, Writer } from '../../core/base/formats/bytes.ts'
 import { DAY_MS } from '../../core/base/units.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'

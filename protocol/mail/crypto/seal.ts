@@ -5,8 +5,8 @@
 // replies, our messages are of the kind `first`, and repeat the introduction. After that, they are
 // of the kind `later`. envelope.ts shows both layouts.
 
-import { concat, equalBytes } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { concat, equalBytes } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import {

@@ -4,7 +4,7 @@
 // A record holds several sessions, because both sides may begin one at the same time, or lose their
 // state. The most recently used comes first, and a session's `phase` says whose turn it is.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_RECEIVING_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'

@@ -6,8 +6,8 @@
 // recipient and its prekeys, so an introduction cannot be forwarded to anyone else. It includes no
 // message content.
 
-import { equalBytes } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Signer } from '../../core/identity/keys.ts'

@@ -1,7 +1,7 @@
 // The state of the encrypted sessions with one peer, and the format in which the host stores it.
 // The stored bytes contain secrets. All objects are immutable: a change returns a new object.
 
-import * as t from '../../core/base/codec.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'

@@ -1,8 +1,8 @@
 // The key with which an edge signs its pushes (VAPID, RFC 8292). It is derived from PUSH_SECRET, so
 // operators do not have to generate a key pair.
 
-import { utf8 } from '../../core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
+import { utf8 } from '../../core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../core/base/formats/encoding.ts'
 
 /** Lifetime of a VAPID token. RFC 8292 allows at most 24 hours. */
 const VAPID_LIFETIME_S = 12 * 3_600

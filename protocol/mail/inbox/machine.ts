@@ -12,9 +12,9 @@
 // 4. An acknowledgement stays pending, across restarts, until the sender's mailbox stores it.
 
 import { backoffMs } from '../../core/base/backoff.ts'
-import { concat } from '../../core/base/bytes.ts'
+import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
+import { concat } from '../../core/base/formats/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MIB, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {

@@ -1,6 +1,6 @@
 // The stored records, inputs and effects of the inbox machine.
 
-import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement, Part, StatusRange } from '../envelope-content.ts'
 

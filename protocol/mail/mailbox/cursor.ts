@@ -12,8 +12,12 @@
 //   cursor     incarnation (6 bytes) ‖ position (28 bytes)
 //   position   4 × (seq (6 bytes) ‖ lead (1 byte)), most urgent priority first
 
-import * as t from '../../core/base/codec.ts'
-import { defaultPriorityCost, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import {
+  defaultPriorityCost,
+  PRIORITIES,
+  type Priority,
+} from '../../core/base/containers/priority-queue.ts'
+import * as t from '../../core/base/formats/codec.ts'
 import { MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
 import type { EnvelopeIndex } from './envelope-index.ts'
 import { DEFAULT_WINDOW, MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from './limits.ts'

@@ -1,9 +1,9 @@
 // A mailbox's in-memory index of its envelopes: by id, and by priority in the order of arrival
 // (`seq`). An entry holds only metadata, so 10,000 envelopes take 2 MB.
 
-import { firstIndex } from '../../core/base/collections.ts'
-import { toMapKey } from '../../core/base/encoding.ts'
-import type { Priority } from '../../core/base/priority-queue.ts'
+import { firstIndex } from '../../core/base/containers/collections.ts'
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import { Usage } from './put-limits.ts'
 import type { EnvelopeEntry } from './types.ts'

@@ -12,11 +12,11 @@
 // 5. Memory is updated only after the store has succeeded, so a failed write changes nothing.
 // 6. For each priority, accepted = acknowledged + expired + stored, even across restarts.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
-import * as t from '../../core/base/codec.ts'
-import { toMapKey } from '../../core/base/encoding.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
+import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
+import * as t from '../../core/base/formats/codec.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MIB, NEVER } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../put-request.ts'

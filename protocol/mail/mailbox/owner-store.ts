@@ -1,7 +1,7 @@
 // What an owner keeps in its mailbox, which is its prekeys and the rules for who may write, and how
 // the mailbox hands out those prekeys.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
 import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
 import { readHead, type SplitPublication } from '../crypto/prekey-publication.ts'
 import { MAILBOX_DRAWS_PER_ADDRESS_MAX, MAILBOX_FREE_DRAWS } from './limits.ts'

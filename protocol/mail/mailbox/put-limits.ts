@@ -1,7 +1,7 @@
 // The limits that a put must meet: the size and lifetime of its envelope, its sender's rate limit,
 // and its share of the mailbox's space. Contacts have higher limits than strangers.
 
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
 import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
 import { DAY_MS, HOUR_MS, KIB, MIB } from '../../core/base/units.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'

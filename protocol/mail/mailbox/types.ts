@@ -1,6 +1,6 @@
 // The inputs and effects of the mailbox machine, and the store that it uses.
 
-import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../put-request.ts'
 

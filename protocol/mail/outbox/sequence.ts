@@ -5,7 +5,7 @@
 // a put. `review` then derives the outcomes of the messages, and `advance` starts the work that is
 // due.
 
-import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import { KIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Predecessor } from '../envelope-content.ts'

@@ -3,9 +3,9 @@
 // `to` is always the recipient's identity, and `device` one of its devices. Both have ids of the
 // type `PeerId`. Stored times are wall-clock times, by the edge's clock.
 
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
 import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
-import type { Priority } from '../../core/base/priority-queue.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement, MessageHeader } from '../envelope-content.ts'

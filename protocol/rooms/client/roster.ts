@@ -5,10 +5,10 @@
 // former member has not returned. Such members are *missing*. We give them the usual time to
 // reconnect, and then remove them.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { equalBytes } from '../../core/base/bytes.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../core/base/errors.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../core/base/timeouts.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'

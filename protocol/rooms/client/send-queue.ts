@@ -10,7 +10,7 @@
 // more members there are. One that they all must read, such as an append to the room's log, also
 // counts several times its size.
 
-import { Queue } from '../../core/base/queue.ts'
+import { Queue } from '../../core/base/containers/queue.ts'
 import { FULL_BUCKET, take as previewCharge, type Rate } from '../../core/base/token-bucket.ts'
 import { MIB } from '../../core/base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../core/link/limits.ts'

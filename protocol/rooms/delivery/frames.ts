@@ -1,8 +1,8 @@
 // The formats of a room's messages, on top of links and of the edge's log. WIRE.md has examples.
 
-import * as t from '../../core/base/basic-codecs.ts'
-import { concat, utf8, Writer } from '../../core/base/bytes.ts'
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
+import * as t from '../../core/base/formats/basic-codecs.ts'
+import { concat, utf8, Writer } from '../../core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { CONTEXTS } from '../../core/crypto/contexts.ts'
 import { type AeadKey, SIZES } from '../../core/crypto/suite.ts'

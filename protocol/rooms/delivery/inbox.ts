@@ -7,7 +7,7 @@
 // If something stays away, we ask the sender, which repeats it or says that it is gone. Only when
 // the sender has left do we give up by ourselves.
 
-import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { Mark } from '../../core/wire/client-frames.ts'
 import type { BodyOf, Place, Position } from './frames.ts'

@@ -13,8 +13,8 @@
 // 3. Nobody sends with a shared key for more than 30 seconds after a leave that its maker had not
 //    seen, or at all after such a ban. A newcomer learns that deadline from the giver.
 
-import { utf8, Writer } from '../../core/base/bytes.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
+import { utf8, Writer } from '../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { CARD_LIFETIME_MS } from '../../core/link/limits.ts'

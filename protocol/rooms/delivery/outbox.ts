@@ -14,10 +14,10 @@
 // 2. Every member that we knew when it was sent gets the broadcast, or learns that it exists.
 // 3. A member gets no broadcast from us that was sent before we saw it join.
 
-import * as t from '../../core/base/basic-codecs.ts'
+import { type Priority, PriorityQueue } from '../../core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../core/base/errors.ts'
+import * as t from '../../core/base/formats/basic-codecs.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
-import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
 import type { PathName } from '../../core/base/traffic.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
 import { LINK_QUEUE_MESSAGES_MAX } from '../../core/link/limits.ts'

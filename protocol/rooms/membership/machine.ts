@@ -25,7 +25,7 @@
 // 4. Each held message is released or refused exactly once, and messages from the same sender keep
 //    their order.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { DEPARTED_GRACE_MS } from '../../core/link/limits.ts'

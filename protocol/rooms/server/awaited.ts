@@ -4,8 +4,8 @@
 // A witness could invent them, and naming a banned peer makes the members replace their keys. So
 // each witness has an allowance of its own, which another's inventions cannot use up.
 
-import { concat } from '../../core/base/bytes.ts'
-import { toMapKey } from '../../core/base/encoding.ts'
+import { concat } from '../../core/base/formats/bytes.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../core/base/timeouts.ts'
 import type { RosterMember } from '../../core/wire/frames.ts'
 import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'

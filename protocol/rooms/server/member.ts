@@ -1,9 +1,9 @@
 // What a room knows about one member, and the binary record in which that survives hibernation: in
 // the attachment of the member's socket, or in a stored row while it has none.
 
-import * as t from '../../core/base/basic-codecs.ts'
-import { equalBytes } from '../../core/base/bytes.ts'
-import { Queue } from '../../core/base/queue.ts'
+import { Queue } from '../../core/base/containers/queue.ts'
+import * as t from '../../core/base/formats/basic-codecs.ts'
+import { equalBytes } from '../../core/base/formats/bytes.ts'
 import { FULL_BUCKET } from '../../core/base/token-bucket.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { rosterMember } from '../../core/wire/client-frames.ts'

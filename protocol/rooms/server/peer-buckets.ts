@@ -1,8 +1,8 @@
 // Token buckets that all connections of a peer share, and that a reconnect does not refill. They
 // are not saved, because only a room that has been idle for ten seconds hibernates.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
+import { BoundedMap } from '../../core/base/containers/bounded-map.ts'
+import { toBase64url } from '../../core/base/formats/encoding.ts'
 import { FULL_BUCKET, type Rate, type TakeResult, take } from '../../core/base/token-bucket.ts'
 
 /** Beyond this number of peers, the bucket that was used least recently is forgotten. */

@@ -4,8 +4,8 @@
 // The room's machine (machine.ts) creates the roster for the first input that needs it after the
 // object wakes. That loads every member, from the sockets and from storage.
 
-import { concat, equalBytes } from '../../core/base/bytes.ts'
-import { toMapKey } from '../../core/base/encoding.ts'
+import { concat, equalBytes } from '../../core/base/formats/bytes.ts'
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../core/base/timeouts.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../core/reconnecting-socket/limits.ts'

@@ -2,8 +2,8 @@
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { createToken } from '../../../client/create-token.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../support/clients/passes.ts'

@@ -9,7 +9,7 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { type Access, createToken } from '../../../client/create-token.ts'
 import { WaypostError } from '../../../client/index.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import {

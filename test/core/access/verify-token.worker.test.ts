@@ -4,7 +4,7 @@
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from 'jose'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { Denial, verifyToken } from '../../../workers/core/access/authorization.ts'
 import { Unavailable } from '../../../workers/core/refusal.ts'
 import { settings } from '../../../workers/core/settings.ts'

@@ -9,7 +9,7 @@ import {
   hashAudience,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { CONTEXTS, ED25519_SEED_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { random } from '../crypto/suites.ts'

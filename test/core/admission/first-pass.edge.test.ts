@@ -19,7 +19,7 @@ import {
   nonceSearcher,
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { IdentityKind } from '../../../protocol/core/crypto/suite.ts'

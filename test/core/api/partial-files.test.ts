@@ -4,8 +4,8 @@ import { expect, it } from 'vitest'
 import { FILE_REQUEST, PART_BYTES } from '../../../client/core/channels/files/offer.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import type { IncomingFile } from '../../../client/index.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { decode } from '../../../protocol/core/base/codec.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { decode } from '../../../protocol/core/base/formats/codec.ts'
 
 function receiver() {
   const rows = new Map<string, Uint8Array>()

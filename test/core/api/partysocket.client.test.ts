@@ -2,7 +2,7 @@
 
 import WebSocketOfParty from 'partysocket/ws'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {

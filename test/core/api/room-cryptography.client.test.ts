@@ -4,7 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
 import { newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
 import { NodeMember } from '../../support/clients/node-member.ts'

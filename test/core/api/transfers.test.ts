@@ -16,8 +16,8 @@ import {
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
 import type { FileOptions, IncomingFile, Transfer } from '../../../client/index.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 
 // Opening the suite takes real time too, so it happens before virtual time starts.

@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { cases } from '../../support/cases.ts'
 
 const arriving = (value: unknown) => decodeCbor(encodeCbor([value], 'message'))[0]

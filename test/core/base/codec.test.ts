@@ -2,8 +2,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import * as t from '../../../protocol/core/base/codec.ts'
-import { fromHex, toHex } from '../../../protocol/core/base/encoding.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
+import { fromHex, toHex } from '../../../protocol/core/base/formats/encoding.ts'
 
 const FRAME = t.union(
   {

@@ -2,8 +2,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
-import { FrameSplitter } from '../../../protocol/core/base/frame-splitter.ts'
+import { Reader, WireError, Writer } from '../../../protocol/core/base/formats/bytes.ts'
+import { FrameSplitter } from '../../../protocol/core/base/formats/frame-splitter.ts'
 
 /**
  * In these tests, a frame is either the byte 0, or the byte 1 followed by a four-byte length and

@@ -3,7 +3,7 @@
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { lazy, orAborted, sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 

@@ -6,7 +6,7 @@ import {
   PRIORITIES,
   type Priority,
   PriorityQueue,
-} from '../../../protocol/core/base/priority-queue.ts'
+} from '../../../protocol/core/base/containers/priority-queue.ts'
 
 interface Item {
   readonly priority: Priority

@@ -2,7 +2,7 @@
 // others, and must refuse invalid input. The functions need no test runner and return their
 // findings, so they run in Node, in workerd and in a page.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import {
   ALGORITHMS,
   type Algorithm,

@@ -2,7 +2,7 @@
 // leave behind the values that it came from.
 
 import { expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { open, seal } from '../../../protocol/core/crypto/hpke.ts'
 import { combineKem } from '../../../protocol/core/crypto/hybrid-kem.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'

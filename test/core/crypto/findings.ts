@@ -1,7 +1,7 @@
 // Collects the disagreements between two cryptography implementations. It runs in Node, in workerd
 // and in a browser page.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 
 type Bytes = Uint8Array | undefined
 

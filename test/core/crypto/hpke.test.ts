@@ -3,7 +3,7 @@
 
 import { createCipheriv, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { type MessageContext, open, seal } from '../../../protocol/core/crypto/hpke.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'

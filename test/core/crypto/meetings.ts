@@ -1,7 +1,7 @@
 // Two peers with different implementations exchange cards and keys, and then sealed frames. Like
 // differential.ts, which uses it, this runs on every host.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { createEndpoint, exchange, KeyedLink } from '../link/keyed-link.ts'
 import type { Findings } from './findings.ts'

@@ -2,7 +2,7 @@
 
 import { pbkdf2Sync } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { isUnguessable, passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import { isErased } from './erasure.ts'

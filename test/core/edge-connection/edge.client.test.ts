@@ -19,7 +19,7 @@ import {
 } from '../../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
 import { EPHEMERAL_PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { readPass } from '../../support/clients/passes.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 

@@ -13,9 +13,9 @@ import { redeemVoucher } from '../../../client/core/host/account.ts'
 import { newIdentity } from '../../../client/core/identity/identity.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import {
   BROKEN,
   encodeEvent,

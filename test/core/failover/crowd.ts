@@ -3,7 +3,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { connect } from '../../support/clients/relay-client.ts'
 import { type EdgeVars, LocalEdge } from '../../support/servers/local-edge.ts'
 

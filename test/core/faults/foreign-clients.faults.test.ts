@@ -3,7 +3,7 @@
 
 import { WebSocket as PartyWebSocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { NodeMember, newJoin, roomUrl, type SocketLike } from '../../support/clients/node-member.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'

@@ -3,7 +3,7 @@
 // delayed. When the slow member resumes reading, it has missed only the refused messages.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'

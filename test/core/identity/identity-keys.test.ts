@@ -2,7 +2,7 @@
 // an id that shares only one key with the signer's.
 
 import { describe, expect, it } from 'vitest'
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { KEY_HEADER_BYTES, toIdPreimage } from '../../../protocol/core/crypto/identity-keys.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'

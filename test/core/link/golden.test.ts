@@ -2,7 +2,7 @@
 // with Node's own cryptography. Changing them changes the protocol, and its model in proofs/.
 
 import { describe, expect, it } from 'vitest'
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import type { IdentityKind } from '../../../protocol/core/crypto/suite.ts'
 import { OwnKeys, PairKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'

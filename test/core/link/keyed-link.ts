@@ -1,9 +1,9 @@
 // One end of a link that has only its keys, for tests that carry the frames themselves. This runs
 // on every host.
 
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { IdentityKind, Suite } from '../../../protocol/core/crypto/suite.ts'
 import { createSession } from '../../../protocol/core/identity/credentials.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'

@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type Lane, PACKET, type Part, type PartOf } from '../../../protocol/core/link/frames.ts'
 import {

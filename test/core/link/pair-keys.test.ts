@@ -2,8 +2,8 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
+import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { type IdentityKind, type Kem, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { CREDENTIALS, checkCredentials } from '../../../protocol/core/identity/credentials.ts'
 import type { KeyStep, OwnKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'

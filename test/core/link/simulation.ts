@@ -1,8 +1,8 @@
 // Two link machines, with carriers that can lose, repeat and reorder packets, and can close and
 // reopen. Nothing is sealed. Virtual time jumps from one event to the next.
 
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import { PACKET, type Part } from '../../../protocol/core/link/frames.ts'

@@ -2,7 +2,7 @@
 // extra proof of work that is required from IP addresses that send many requests.
 
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import {
   FLOOD_ADDRESS_BURST,

@@ -4,7 +4,7 @@
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { JOIN_HEADER } from '../../../protocol/rooms/upgrade-headers.ts'

@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { Writer } from '../../../protocol/core/base/bytes.ts'
+import { Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import {
   decodeStreams,
   type StreamFrame,

@@ -4,7 +4,7 @@
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError, Writer } from '../../../protocol/core/base/bytes.ts'
+import { WireError, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import {
   decodeStreams,
   STREAM_FRAME,

@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import {
   BATCH_FRAMES_MAX,
   MESSAGE_BYTES_MAX,

@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { FRAME, type FrameKind } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { cases } from '../../support/cases.ts'

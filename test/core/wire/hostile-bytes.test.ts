@@ -4,8 +4,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   FRAME,

@@ -1,7 +1,7 @@
 // Parses the notation of WIRE.md, so that tests can run its examples. Unknown notation throws, so
 // no example is silently skipped.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 
 export interface Block {
   readonly line: number

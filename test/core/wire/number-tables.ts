@@ -2,7 +2,7 @@
 // tables.
 
 import { describe, expect, it } from 'vitest'
-import { lookUpName } from '../../../protocol/core/base/bytes.ts'
+import { lookUpName } from '../../../protocol/core/base/formats/bytes.ts'
 
 type Table = Readonly<Record<string, number>>
 

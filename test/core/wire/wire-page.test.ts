@@ -3,9 +3,9 @@
 
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
-import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
+import { concat, WireError } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { CARD, LINK_FRAME, PART } from '../../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {

@@ -1,7 +1,7 @@
 // Tests that a download checks each block against its hash, with whole clients in the simulator.
 
 import { expect, it } from 'vitest'
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeBlockHead } from '../../../protocol/dht/block-exchange/frames.ts'
 import { SHA2_256 } from '../../../protocol/dht/types.ts'

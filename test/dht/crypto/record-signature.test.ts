@@ -2,7 +2,7 @@
 // a record that would be accepted if the check under test were missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'

@@ -1,8 +1,8 @@
 // Tests the DHT's HTTP API, which must store and return valid records and refuse invalid ones.
 
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { blake3Of } from '../../../protocol/dht/crypto/blake3.ts'

@@ -3,7 +3,7 @@
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'

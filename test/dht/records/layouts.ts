@@ -1,6 +1,6 @@
 // Records with constant keys and signatures, for testing their binary layout.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../../protocol/dht/records/layout.ts'
 import {
   encodeProviderListHead,

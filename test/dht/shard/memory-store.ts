@@ -1,7 +1,7 @@
 // An in-memory shard store for tests and the simulator; the edge uses SQLite. Both must pass the
 // suite in test/dht/shard/store-compliance.ts.
 
-import { toMapKey } from '../../../protocol/core/base/encoding.ts'
+import { toMapKey } from '../../../protocol/core/base/formats/encoding.ts'
 import { compareBytes } from '../../../protocol/dht/key-space.ts'
 import { chargedProviderBytes, chargedRecordBytes } from '../../../protocol/dht/shard/quota.ts'
 import type {

@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { expect } from 'vitest'
-import { toMapKey } from '../../../protocol/core/base/encoding.ts'
+import { toMapKey } from '../../../protocol/core/base/formats/encoding.ts'
 import { hasPrefix } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { expectReleased } from '../../support/released.ts'

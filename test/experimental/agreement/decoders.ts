@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { tryDecode } from '../../../protocol/core/base/codec.ts'
+import { tryDecode } from '../../../protocol/core/base/formats/codec.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import {
   decodeMessage,

@@ -1,9 +1,9 @@
 // Attacks the DAG machine in simulation. world.ts says what is real and what is idealised.
 
 import { expect, it } from 'vitest'
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { decode } from '../../../protocol/core/base/codec.ts'
-import { fromHex } from '../../../protocol/core/base/encoding.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { decode } from '../../../protocol/core/base/formats/codec.ts'
+import { fromHex } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import {
   computeOutcome,

@@ -4,8 +4,8 @@
 // Signatures are simulated, but verifying one takes time, so a slow device builds up a backlog. As
 // in the client, the agreement has one queue, and the DAG has one for each sender.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import type { MemberMachine } from '../../../protocol/experimental/agreement/member/machine.ts'
 import type {

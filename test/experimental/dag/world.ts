@@ -4,8 +4,8 @@
 // own: it decides the first proposal that over two thirds of the members approve. Hostile members
 // approve everything and answer no request. Their attacks are in the tests.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import {
   type Apply,
   type Batch,

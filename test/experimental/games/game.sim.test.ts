@@ -3,7 +3,7 @@
 import { stripTypeScriptTypes } from 'node:module'
 import { expect, expectTypeOf, it } from 'vitest'
 import type { GameOptions } from '../../../client/experimental/games/index.ts'
-import { DEPTH_MAX } from '../../../protocol/core/base/cbor.ts'
+import { DEPTH_MAX } from '../../../protocol/core/base/formats/cbor.ts'
 import {
   errorCode,
   SECOND,

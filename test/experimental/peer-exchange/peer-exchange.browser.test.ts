@@ -2,7 +2,7 @@
 // Bob, who passes it on to Alice over their direct link.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { PageClient } from '../../support/pages/page-client.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

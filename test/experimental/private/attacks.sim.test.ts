@@ -27,7 +27,7 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
     'return key.open(',
     'return sealed.slice(SIZES.kemCiphertext, -SIZES.tag) ?? (',
   ],
-  order: ['../../core/base/collections.ts', 'last > 0', 'false'],
+  order: ['../../core/base/containers/collections.ts', 'last > 0', 'false'],
   flood: [HOP, 'cellsPerSenderMax: 1,', 'cellsPerSenderMax: HOP_CELLS_MAX,'],
   crowd: ['hop/users.ts', 'this.#users.size >= this.#usersMax', 'false'],
   blockedUsers: [HOP, 'batch.contents.length < TICK_USERS_MIN', 'false'],

@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { extensible } from '../../../protocol/core/base/codec.ts'
+import { extensible } from '../../../protocol/core/base/formats/codec.ts'
 import { FORWARD, PAYLOAD } from '../../../protocol/experimental/private/crypto/boxes.ts'
 import { BODY } from '../../../protocol/experimental/private/crypto/envelope.ts'
 import { RECORD } from '../../../protocol/experimental/private/crypto/hop-record.ts'

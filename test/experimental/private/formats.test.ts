@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeAddress, tryDecodeAddress } from '../../../protocol/experimental/private/address.ts'

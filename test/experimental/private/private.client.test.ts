@@ -10,7 +10,7 @@ import {
   openPrivateRoutes,
   type PrivateRoutesOptions,
 } from '../../../client/experimental/private/index.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { codeOf } from '../../support/clients/clients.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

@@ -2,7 +2,7 @@
 // `npm run test:long -- fuzz` fuzzes them.
 
 import { parseUrl } from '../../../client/features/documents/document-url.ts'
-import { Reader } from '../../../protocol/core/base/bytes.ts'
+import { Reader } from '../../../protocol/core/base/formats/bytes.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
 import {
   type EntryFields,

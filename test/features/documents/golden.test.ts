@@ -3,7 +3,7 @@
 // proofs/documents.pv must change with it.
 
 import { expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { memberRecord } from '../../../protocol/features/documents/crypto/member-keys.ts'
 import {
   checkpointBody,

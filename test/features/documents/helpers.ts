@@ -8,8 +8,8 @@ import {
 } from '../../../client/features/documents/access.ts'
 import { type DocumentUrl, parseUrl } from '../../../client/features/documents/document-url.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { LOG_START } from '../../../protocol/features/documents/entry.ts'
 import {

@@ -5,9 +5,9 @@
 import type { FeatureHost, FeatureSocket } from '../../../client/core/index.ts'
 import type { Role } from '../../../client/features/documents/index.ts'
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {

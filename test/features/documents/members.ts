@@ -1,7 +1,7 @@
 // Members of a document that are built from protocol/features/documents alone. Unlike the client,
 // they sign whatever a test asks for, and leave it to the receiver to refuse it.
 
-import { concat, equalBytes, Writer } from '../../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES, SECOND_MS } from '../../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'

@@ -3,7 +3,7 @@
 // on a device's sockets (`Wire`). hostile-client.ts adds members that break the rules.
 
 import type { Role, SharedDocument } from '../../../client/features/documents/index.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'

@@ -4,8 +4,8 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/index.ts'
 import { Call } from '../../../client/features/media/call.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { RESTART_RATE } from '../../../protocol/features/media/signals.ts'
 import { stubCalls } from './stub-calls.ts'
 

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { isOnLink, mayDial } from '../../../client/features/node/local-addresses.ts'
 import { findGateway } from '../../../client/features/node/port-mapping.ts'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import {
   addressText,
   parseAbilities,

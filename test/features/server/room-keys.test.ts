@@ -3,7 +3,7 @@
 import { expect, it, vi } from 'vitest'
 import { ROTATION_RETRY_MS, RoomKeys } from '../../../client/features/server/member/room-keys.ts'
 import type { RoomAcl } from '../../../client/features/server/member/room-log.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../../protocol/features/documents/entry.ts'

@@ -19,7 +19,7 @@ import {
 import { groupSeed, RoomLog } from '../../../client/features/server/member/room-log.ts'
 import type { BackendSession } from '../../../client/features/server/member/session.ts'
 import { Transport } from '../../../client/features/server/transport.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { memberKeys } from '../../../protocol/features/documents/crypto/member-keys.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'

@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import * as t from '../../../protocol/core/base/codec.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { decodeFrames } from '../../../protocol/features/topics/frames.ts'
 import {
   PERMIT,

@@ -1,7 +1,7 @@
 // Creates certificates and messages that have the real format but no cryptography. The last byte of
 // a signature says whether the message is forged.
 
-import { concat, Writer } from '../../../protocol/core/base/bytes.ts'
+import { concat, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { CERTIFICATE_LIFETIME_MS } from '../../../protocol/features/topics/limits.ts'

@@ -10,7 +10,7 @@ import {
   CHALLENGE_TRIES_MAX,
   EPHEMERAL_PASS_REQUEST_BYTES,
 } from '../../../protocol/core/admission/pass-issuer.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, newUser, openUser } from '../../support/clients/users.ts'

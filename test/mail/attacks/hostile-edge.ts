@@ -9,8 +9,8 @@ import {
   PROOF_OF_WORK_PUZZLES,
   SCOPE,
 } from '../../../protocol/core/admission/limits.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'

@@ -1,8 +1,8 @@
 // A malicious peer that uses the protocol's own functions to seal arbitrary content.
 
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { readBundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { seal } from '../../../protocol/mail/crypto/seal.ts'

@@ -1,7 +1,7 @@
 // Checks that two cryptography backends can each decrypt what the other has encrypted.
 // test/core/crypto/differential.ts runs it in Node and in browsers.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { open, seal } from '../../../protocol/core/crypto/hpke.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { verifyPublication } from '../../../protocol/mail/crypto/prekey-publication.ts'

@@ -1,7 +1,7 @@
 // Test peers that exchange encrypted mail, along with the prekeys that an edge holds for them. This
 // file uses no test runner or platform API, because differential.ts runs it on every platform.
 
-import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'
 import { type Opened, openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'

@@ -2,7 +2,7 @@
 // keys from it.
 
 import { describe, expect, it } from 'vitest'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { INTRODUCTION_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
 import { INTRODUCTION_PSK } from '../../../protocol/mail/crypto/labels.ts'

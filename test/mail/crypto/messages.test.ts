@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Bundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { needsBundle, nextKind, seal } from '../../../protocol/mail/crypto/seal.ts'

@@ -1,6 +1,6 @@
 // Converts prekeys and session records to and from the bytes that a host stores.
 
-import * as t from '../../../protocol/core/base/codec.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 import { SESSION_RECORD, type SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 

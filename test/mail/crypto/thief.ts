@@ -3,7 +3,7 @@
 // stolen bytes. All other inputs, such as ciphertexts, labels and transcripts, are treated as
 // public, which only makes the thief stronger.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { SEAL_BODY } from '../../../protocol/mail/crypto/labels.ts'
 import { hex } from '../../core/crypto/golden.ts'

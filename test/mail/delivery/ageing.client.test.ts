@@ -2,7 +2,7 @@
 // together with that of the clients.
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { HEAD_BYTES, readHead } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { deviceDirectory } from '../../support/clients/users.ts'

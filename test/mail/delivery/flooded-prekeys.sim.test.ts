@@ -2,7 +2,7 @@
 // sessions without such a prekey (the replay list) they have almost filled.
 
 import { expect, it } from 'vitest'
-import * as t from '../../../protocol/core/base/codec.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import { MAIL_REPLAY_LIST_MAX } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_DRAWS_PER_ADDRESS_MAX } from '../../../protocol/mail/mailbox/limits.ts'

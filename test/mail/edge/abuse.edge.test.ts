@@ -3,7 +3,7 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { HEAD_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   MAILBOX_DRAWS_PER_ADDRESS_MAX,

@@ -3,7 +3,7 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { envelopeCost } from '../../../protocol/mail/cost.ts'

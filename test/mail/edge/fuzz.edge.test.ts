@@ -3,7 +3,7 @@
 // envelopes.
 
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { encodeMail, MAIL_FRAME, type MailFrame } from '../../../protocol/mail/frames.ts'

@@ -1,6 +1,6 @@
 // Helpers for edge tests of mailboxes over HTTP.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { passFor, type TestPass } from '../../support/clients/passes.ts'
 import { type Answered, fetchEdge } from '../../support/edge/request.ts'

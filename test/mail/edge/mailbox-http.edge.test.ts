@@ -3,7 +3,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { MAILBOX_FREE_DRAWS } from '../../../protocol/mail/mailbox/limits.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'

@@ -3,7 +3,7 @@
 
 import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { startRowMeter } from '../../support/edge/row-meter.ts'
 import {

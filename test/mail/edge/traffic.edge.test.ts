@@ -5,7 +5,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { ORIGIN } from '../../support/edge/request.ts'
 import { upgrade } from '../../support/edge/socket.ts'

@@ -6,8 +6,8 @@ import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { ENVELOPE_ID_BYTES } from '../../../protocol/mail/frames.ts'
 
 export interface EnvelopeOnDisk {

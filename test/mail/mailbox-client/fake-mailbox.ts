@@ -1,7 +1,7 @@
 // Connects a mailbox client to a scripted mailbox that can send any frame. `MailboxScenario` also
 // checks the client's invariants.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode } from '../../../protocol/core/wire/frames.ts'

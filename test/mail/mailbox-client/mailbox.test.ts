@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
 import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'

@@ -6,7 +6,7 @@
 // test chooses each delivery as a separate step, so that fast-check can shrink a failure to the
 // shortest order of steps.
 
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, type HelloFrame } from '../../../protocol/mail/frames.ts'

@@ -1,8 +1,8 @@
 // A mailbox for tests, with simulated time and an in-memory store that can be made to fail. Tests
 // can drop the owner's socket, and hibernate or restart the object at any moment.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { toMapKey } from '../../../protocol/core/base/encoding.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { toMapKey } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/put-limits.ts'

@@ -1,7 +1,7 @@
 // In-memory versions of a mailbox's stores, for tests and simulations. They pass the same
 // compliance suite (store-compliance.ts) as the SQLite stores.
 
-import { toMapKey } from '../../../protocol/core/base/encoding.ts'
+import { toMapKey } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import type {
   AccessRules,

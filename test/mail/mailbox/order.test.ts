@@ -7,7 +7,7 @@ import {
   PRIORITIES,
   type Priority,
   PriorityQueue,
-} from '../../../protocol/core/base/priority-queue.ts'
+} from '../../../protocol/core/base/containers/priority-queue.ts'
 import { cases } from '../../support/cases.ts'
 import { NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 

@@ -4,7 +4,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { HOUR_MS, idOf, KIB, NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'

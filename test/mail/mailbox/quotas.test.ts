@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { MAILBOX_SHARES, Usage } from '../../../protocol/mail/mailbox/put-limits.ts'
 import type { StoreOutcome } from '../../../protocol/mail/mailbox/types.ts'
 import {

@@ -2,7 +2,7 @@
 // Durable Object. Each test gets new stores.
 
 import { describe, expect, it } from 'vitest'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import type { OwnerStore } from '../../../protocol/mail/mailbox/owner-store.ts'
 import type { EnvelopeStore, StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'

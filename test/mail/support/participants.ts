@@ -10,7 +10,7 @@ import {
   nonceSearcher,
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type IdentityKey, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../../protocol/core/crypto/webcrypto.ts'

@@ -14,9 +14,9 @@
 // confirmed earlier. So if the owner then makes a request, those envelopes must arrive before the
 // response. An owner that reads over HTTP must have received them by the last page.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { EnvelopeFrame } from '../../../protocol/mail/frames.ts'
 
 export interface Tracked {

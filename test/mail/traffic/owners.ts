@@ -2,8 +2,8 @@
 // cursor. Others read pages. They acknowledge envelopes in batches, early or late, and, like the
 // real client, repeat any acknowledgements that may have been lost.
 
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail, mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import { passFor } from '../../support/clients/passes.ts'

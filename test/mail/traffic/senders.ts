@@ -2,8 +2,8 @@
 // of a mailbox and a priority. In each flow the sender sends one envelope at a time, retrying until
 // it gets a response.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../support/participants.ts'
 import type { Ledger, Tracked } from './ledger.ts'

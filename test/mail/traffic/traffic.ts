@@ -1,6 +1,6 @@
 // Starts senders and owners, which continue while a test kills the edge, and stops them at the end.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { passFor } from '../../support/clients/passes.ts'
 import { seeded } from '../../support/seeded-random.ts'
 import { type MailOwner, newOwner } from '../support/participants.ts'

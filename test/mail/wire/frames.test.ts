@@ -4,8 +4,8 @@
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import {
   encodeMail,
   MAIL_FRAME,

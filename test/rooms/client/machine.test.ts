@@ -1,7 +1,7 @@
 // Tests each transition in protocol/rooms/client/README.md, and the behaviour around it.
 
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import {

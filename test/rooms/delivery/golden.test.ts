@@ -2,7 +2,7 @@
 // Node's own cryptography. Changing them changes the protocol, and its model in proofs/.
 
 import { describe, expect, it } from 'vitest'
-import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import type { AeadKey } from '../../../protocol/core/crypto/suite.ts'
 import { type Header, ROOM_MESSAGE, sealFrame } from '../../../protocol/rooms/delivery/frames.ts'
 import { type KeyMessage, RoomKeys } from '../../../protocol/rooms/delivery/keys.ts'

@@ -4,8 +4,8 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { checkCredentials, type Verify } from '../../../protocol/core/identity/credentials.ts'
 import { type Grant, readFrame, sealFrame } from '../../../protocol/rooms/delivery/frames.ts'
 import {

@@ -2,7 +2,7 @@
 // affected.
 
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'

@@ -2,7 +2,7 @@
 // advances only when a test advances it, and connected members keep pinging meanwhile.
 
 import { expect } from 'vitest'
-import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   type FrameKind,

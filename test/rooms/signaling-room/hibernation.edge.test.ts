@@ -4,7 +4,7 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
 import { SAVED_TAIL_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { allSettled, newPeer, RoomSocket, returningFrom } from '../../support/edge/socket.ts'

@@ -2,7 +2,7 @@
 // sockets or stop pinging.
 
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { addressSlot } from '../../../protocol/rooms/server/member.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
 import {

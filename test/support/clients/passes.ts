@@ -11,7 +11,7 @@ import {
 import { mintPass, type Pass } from '../../../protocol/core/admission/pass.ts'
 import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isEphemeral } from '../../../protocol/core/crypto/identity-keys.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type Hash, SIZES } from '../../../protocol/core/crypto/suite.ts'

@@ -3,7 +3,7 @@
 // test/sim/roster-view.ts).
 
 import { exports } from 'cloudflare:workers'
-import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {

@@ -4,7 +4,7 @@
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import {
   AUDIT_DUPLICATE_WINDOW_MS,

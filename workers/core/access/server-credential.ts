@@ -4,8 +4,8 @@
 // runs in this Worker, it calls the edge directly and needs no credential.
 
 import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/core/access/server.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import type { RequestRefusal } from '../refusal.ts'
 import { settings } from '../settings.ts'

@@ -4,7 +4,7 @@
 // Refusals and failed calls are also counted as unreported, until the monitoring feature takes them
 // for its next report.
 
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels, NO_LABELS } from './prometheus.ts'
 

@@ -4,7 +4,7 @@
 //
 // The simulated Cloudflare (platform.ts) enforces them by wrapping the runtime's own functions.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import type { PlatformOptions } from '../../../protocol/core/testing/controls.ts'
 import { invocations } from './accounting.ts'

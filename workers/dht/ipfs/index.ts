@@ -4,7 +4,7 @@
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode as decodeMultihash } from 'multiformats/hashes/digest'
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
   DHT_CLOSEST_MAX,

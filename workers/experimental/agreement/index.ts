@@ -2,7 +2,7 @@
 // admits a peer just as it would to the room, and connects it to the room's *log*, the Durable
 // Object that orders proposals and stores decisions.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   agreementObjectName,

@@ -4,7 +4,7 @@
 // mail never sees a private message and never sends a receipt for one. An *envelope* is an
 // encrypted message.
 
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'

@@ -6,7 +6,7 @@
 // A finished upload is adopted by the document's Durable Object, and then lives as
 // long as the document. A detached attachment is erased after a week, unless it is adopted again.
 
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'

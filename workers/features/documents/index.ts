@@ -2,7 +2,7 @@
 // Object. A room can have a document of its own, which is open to the users who may join that room.
 
 import { DOCUMENT_SCOPE, isForNetwork } from '../../../protocol/core/access/access.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { text } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'

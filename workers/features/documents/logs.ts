@@ -1,7 +1,7 @@
 // Finds the Durable Object that stores a document, which is called its log.
 
 import type { Lease } from '../../../protocol/core/access/lease.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'

@@ -2,7 +2,7 @@
 // the recipient's catalogue.
 
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SHARE_BYTES_MAX } from '../../../protocol/features/documents/shares.ts'
 import { getPayer } from '../../core/budget.ts'

@@ -8,8 +8,8 @@
 // report must include the peer's ticket. A ticket is bound to `tab`, the connection id of its
 // endpoint.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptInfo } from '../../../protocol/core/edge/bootstrap.ts'

@@ -1,7 +1,7 @@
 // The gauges that monitoring adds to GET /metrics for each network. They are the same in every
 // isolate, so they have no `isolate` label.
 
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
 import type { NetworkStatus } from '../../../protocol/features/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'

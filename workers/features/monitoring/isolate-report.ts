@@ -5,7 +5,7 @@
 // therefore stays alive for a while through `waitUntil`, and then flushes all that has been
 // collected. No response waits for that.
 
-import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'

@@ -2,8 +2,8 @@
 // subscriber just as it admits a room member, and then finds a relay object with spare capacity.
 // Operators can also list the largest topics, as their roots last reported them.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { METRICS_SERVICE, type SourceService } from '../../../protocol/core/edge/metrics.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'

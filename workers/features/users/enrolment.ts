@@ -2,7 +2,7 @@
 // replaces the old one. protocol/features/users/directory.ts has the rules.
 
 import { presentedDeviceKey } from '../../../protocol/core/access/device-key.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {

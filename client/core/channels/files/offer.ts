@@ -9,11 +9,11 @@
 // file hashed: the receiver first requests the hash of one range after another, and keeps its own
 // bytes for as long as they match.
 
-import { concat, utf8 } from '../../../../protocol/core/base/bytes.ts'
-import * as t from '../../../../protocol/core/base/codec.ts'
-import { toHex } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { inertType, safeFileName } from '../../../../protocol/core/base/file-labels.ts'
+import { concat, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import * as t from '../../../../protocol/core/base/formats/codec.ts'
+import { toHex } from '../../../../protocol/core/base/formats/encoding.ts'
 import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import { openSuite } from '../../identity/open-suite.ts'
 

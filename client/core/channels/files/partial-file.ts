@@ -7,8 +7,8 @@
 // because a download compares the parts with the sender's before it uses them, and a file's parts
 // are always written and deleted together with its index entry.
 
-import { encodeCbor, tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { encodeCbor, tryDecodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { wallClockMs } from '../../base/clock.ts'
 import type { Storage } from '../../identity/storage.ts'

@@ -5,10 +5,10 @@
 // call of `sendFile`, and announces the same file. Anything else is a new offer, whose id depends
 // on the sender's peer id. So no peer can add bytes to another peer's file.
 
-import { encode } from '../../../../protocol/core/base/basic-codecs.ts'
-import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
-import { concat, equalBytes } from '../../../../protocol/core/base/bytes.ts'
+import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { encode } from '../../../../protocol/core/base/formats/basic-codecs.ts'
+import { concat, equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { ByteStream, IncomingFile, Transfer as TransferOptions } from '../../api.ts'
 import type { Endpoint } from '../../base/endpoint.ts'

@@ -1,9 +1,9 @@
 // Implements `channel.sendFile()`, in the wire format of offer.ts. It starts an `Upload` for each
 // recipient, and combines their progress and their results.
 
-import { tryDecode } from '../../../../protocol/core/base/basic-codecs.ts'
-import { concat } from '../../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { tryDecode } from '../../../../protocol/core/base/formats/basic-codecs.ts'
+import { concat } from '../../../../protocol/core/base/formats/bytes.ts'
 import { lazy, sleep } from '../../../../protocol/core/base/promises.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { TICK_MS } from '../../../../protocol/core/channels/stall-detector.ts'

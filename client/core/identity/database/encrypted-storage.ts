@@ -4,8 +4,8 @@
 // A key is a path such as `outbox/carol/17`. Its *row key* hides the names in that path, but keeps
 // its folders and the order of its numbers, so a range of keys is also a range of rows.
 
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import {
   decodeEntry,

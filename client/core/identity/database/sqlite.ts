@@ -6,9 +6,9 @@
 // ratchet key or the plaintext of sent mail would undo forward secrecy. SQLite overwrites them in
 // the database (`secure_delete`), and we purge its write-ahead log shortly after each write.
 
-import { concat, Reader, utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { toHex } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { concat, Reader, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { toHex } from '../../../../protocol/core/base/formats/encoding.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { PEER_ID_BYTES } from '../../../../protocol/core/identity/peer-id.ts'

@@ -7,9 +7,9 @@
 // this device about them. A successful sync records it by itself. We record it for a document that
 // the edge refuses for good, or the background sync would choose that document every time.
 
-import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { hasErrorCode, type WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import {
   type BackgroundInput,
   BackgroundSchedule,

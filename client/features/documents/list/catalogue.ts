@@ -12,9 +12,9 @@
 //   deleted  one of the user's devices has reported that an admin deleted the document
 //   erased   it is deleted, and this device has no copy of it
 
-import { tryDecode } from '../../../../protocol/core/base/basic-codecs.ts'
-import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { tryDecode } from '../../../../protocol/core/base/formats/basic-codecs.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { lazy } from '../../../../protocol/core/base/promises.ts'
 import { open } from '../../../../protocol/core/crypto/hpke.ts'
 import { HISTORY_DAYS } from '../../../../protocol/features/documents/background-sync.ts'

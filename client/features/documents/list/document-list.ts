@@ -4,8 +4,8 @@
 // Most calls begin with `forgetRefusal()`. The client does not contact an edge that has refused it,
 // but the user may have signed in since.
 
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'

@@ -5,7 +5,7 @@
 // A document's id is derived from its name and from the identity that created it, so the new
 // identity must look up the ids of the inherited documents in the catalogue.
 
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import {
   CATALOGUE_SALT,
   documentId,

@@ -6,8 +6,8 @@
 // listed oldest first, and none ever replaces another. The day tells the background sync how often
 // the user opens the document.
 
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
 import type { FeatureHost } from '../../../core/index.ts'
 import type { Changes } from '../../../core/internals.ts'

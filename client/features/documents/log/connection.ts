@@ -2,10 +2,10 @@
 // requests with answers, verifies and decrypts the entries that arrive, and encrypts and signs
 // those that leave. It decides nothing, and never looks into an update, so the backend uses it too.
 
-import { concat, equalBytes, Writer } from '../../../../protocol/core/base/bytes.ts'
-import { decode, encode, u64 } from '../../../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { concat, equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
+import { decode, encode, u64 } from '../../../../protocol/core/base/formats/codec.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../../../protocol/core/reconnecting-socket/types.ts'
 import {

@@ -2,8 +2,8 @@
 // entry of its change, or to undefined once nothing is left to change. A change can take several
 // entries, so the caller appends each one at the edge, reads it back, and calls the method again.
 
-import { concat, equalBytes, Writer } from '../../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { concat, equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES, SECOND_MS } from '../../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import type { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'

@@ -6,8 +6,8 @@
 // it. A removal is final immediately, because only an admin can sign one.
 
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
-import { equalBytes, Writer } from '../../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'

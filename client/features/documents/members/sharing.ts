@@ -2,8 +2,8 @@
 // an application without logins does not download it.
 
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { seal } from '../../../../protocol/core/crypto/hpke.ts'
 import type { PeerId } from '../../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'

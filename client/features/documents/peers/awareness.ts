@@ -6,7 +6,7 @@
 // way.
 
 import { Awareness } from 'y-protocols/awareness'
-import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
 import { type Fields, oncePer, type Peer } from '../../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { getApplicationDocument } from '../handles.ts'

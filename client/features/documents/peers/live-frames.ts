@@ -4,9 +4,9 @@
 // Losing any of it loses no edit, because every edit is also appended to the log. A writer keeps
 // the edits that arrive here as pending, because its own may depend on them.
 
-import { WireError } from '../../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { decode } from '../../../../protocol/core/base/codec.ts'
+import { WireError } from '../../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { decode } from '../../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../../protocol/core/identity/peer-id.ts'

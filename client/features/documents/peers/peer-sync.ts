@@ -9,11 +9,16 @@
 // peer's id. Its rights come from a room that we share with it: the application's room for a room's
 // document, and otherwise a hidden one (hidden-room.ts).
 
-import { concat, equalBytes, utf8, WireError } from '../../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
+import {
+  concat,
+  equalBytes,
+  utf8,
+  WireError,
+} from '../../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'

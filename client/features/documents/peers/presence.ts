@@ -7,9 +7,9 @@
 // route closes. It has two while it or this client is losing or regaining the edge.
 
 import { isServerUser } from '../../../../protocol/core/access/server-user.ts'
-import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
-import { equalBytes, WireError } from '../../../../protocol/core/base/bytes.ts'
-import { decodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
+import { equalBytes, WireError } from '../../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import type { Sender } from '../../../../protocol/features/documents/frames.ts'
 import {
   DOCUMENT_MEMBERS_MAX,

@@ -1,7 +1,7 @@
 // Tracks which insertions and deletions a set of Yjs updates contains. This is how a device finds
 // out that the log has one of its pending edits, whoever has appended it.
 
-import { firstIndex } from '../../../../protocol/core/base/collections.ts'
+import { firstIndex } from '../../../../protocol/core/base/containers/collections.ts'
 import { encodeStateVector, visitRanges } from '../yjs.ts'
 
 /** The Yjs clocks from `from` up to, but not including, `to`. */

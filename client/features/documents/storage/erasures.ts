@@ -1,7 +1,7 @@
 // Deletes documents from this device: one whose deletion has been verified, or several to free
 // space.
 
-import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { equalBytes, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import {
   documentIdInKey,
   type FeatureHost,

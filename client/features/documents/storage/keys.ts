@@ -1,8 +1,8 @@
 // The keys under which a device stores its documents.
 
-import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { type Lazy, lazy } from '../../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../../protocol/core/crypto/suite.ts'
 import { passwordSeed } from '../../../../protocol/features/documents/crypto/password.ts'

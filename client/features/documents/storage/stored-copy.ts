@@ -8,10 +8,10 @@
 // without a lock. That is safe because a tab deletes an entry only in the commit with which it
 // writes the same content elsewhere.
 
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
-import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import {
   isInNextEntry,

@@ -6,7 +6,7 @@
 // exist side by side were therefore written concurrently, and only those are compared, using a
 // hybrid logical clock.
 
-import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { checkChoice, checkOptions, Listeners } from '../../../core/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from '../api.ts'
 import type { Doc, YMap } from '../yjs.ts'

@@ -15,9 +15,9 @@
 // A modified client can put anything into the array. That must neither break reading, nor keep
 // later hosts from writing.
 
-import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
+import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import {
   decode,
   type EncodedValues,

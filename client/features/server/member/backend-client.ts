@@ -6,9 +6,9 @@
 // is open. Once it has closed, the alarm stays only if mail is left, or a job has been stored for
 // later.
 
-import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import {
   type BackendHost,
   type JobRunner,

@@ -1,7 +1,7 @@
 // The implementation of each job in protocol/features/server/jobs.ts.
 
+import { PRIORITIES } from '../../../../protocol/core/base/containers/priority-queue.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
-import { PRIORITIES } from '../../../../protocol/core/base/priority-queue.ts'
 import { CHANNEL_NAME_LENGTH_MAX } from '../../../../protocol/core/channels/messages.ts'
 import type { BackendHost } from '../../../../protocol/features/server/backend-host.ts'
 import {

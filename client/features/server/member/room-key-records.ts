@@ -1,6 +1,6 @@
 // Reads and writes the records of room-keys.ts. Each method that writes does so atomically.
 
-import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { type BackendStore, readValue } from '../../../../protocol/features/server/backend-host.ts'
 import { isObsolete, type KeyHolder } from '../../../../protocol/features/server/key-holders.ts'
 import type { RoomEpoch } from './room-log.ts'

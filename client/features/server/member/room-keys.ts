@@ -10,8 +10,8 @@
 // If our storage has been restored from a backup, a key may have holders that we do not know of.
 // `#scheduleAllIfRestored` notices that, and makes a rotation of every room due.
 
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../../protocol/core/edge/budget/limits.ts'

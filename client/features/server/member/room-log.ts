@@ -10,9 +10,9 @@
 // step can be repeated after a crash.
 
 import { backoffMs } from '../../../../protocol/core/base/backoff.ts'
-import { decode, encode, u64 } from '../../../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { decode, encode, u64 } from '../../../../protocol/core/base/formats/codec.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, SerialQueue, sleep } from '../../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'

@@ -3,9 +3,9 @@
 
 import { LOCAL_ORIGIN } from '../../../../protocol/core/access/server.ts'
 import { SECRET_LENGTH_MIN } from '../../../../protocol/core/admission/keys.ts'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { decode, encode, u32 } from '../../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { decode, encode, u32 } from '../../../../protocol/core/base/formats/codec.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {

@@ -12,7 +12,7 @@ import {
   mergeUpdates,
   transact,
 } from 'yjs'
-import { unlessThrown } from '../../../../protocol/core/base/parsing.ts'
+import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
 import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import type { Amount } from '../../../../protocol/core/edge/budget/machine.ts'
 import { DOCUMENT_WEIGHT_MAX } from '../../../../protocol/features/compat/y-websocket/limits.ts'

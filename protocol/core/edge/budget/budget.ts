@@ -6,7 +6,7 @@
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
 import { isClosedEdge } from '../../admission/fingerprint.ts'
-import { BoundedMap } from '../../base/bounded-map.ts'
+import { BoundedMap } from '../../base/containers/bounded-map.ts'
 import { DEFAULT_NETWORK } from '../../base/names.ts'
 import { SerialQueue } from '../../base/promises.ts'
 import { type Remote, type ServiceEnv, serviceClient } from '../service-object.ts'

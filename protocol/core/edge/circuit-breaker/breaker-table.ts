@@ -8,7 +8,7 @@
 // The Worker keeps one table for each class in each isolate. workers/routing/object-calls.ts
 // calls `tryCall` before every call to an object, and `record` after it.
 
-import { BoundedMap } from '../../base/bounded-map.ts'
+import { BoundedMap } from '../../base/containers/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import {
   type BreakerCall,

@@ -2,7 +2,7 @@
 // Either too many requests arrive, too many are being handled at once, or too many are slow to send
 // their bodies. The Worker keeps one `LoadShedder` for each isolate.
 
-import { PRIORITIES, type Priority } from '../../base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../base/containers/priority-queue.ts'
 import { KIB } from '../../base/units.ts'
 import { BucketTable } from './bucket-table.ts'
 import { RATE_BUCKETS_MAX } from './limits.ts'

@@ -6,8 +6,8 @@
 // number into each event. The client puts it into each request's Authorization header, after the
 // key that the edge has issued for this tunnel.
 
-import { fromBase64url, toBase64url } from '../../base/encoding.ts'
-import { parseJsonFields } from '../../base/parsing.ts'
+import { fromBase64url, toBase64url } from '../../base/formats/encoding.ts'
+import { parseJsonFields } from '../../base/formats/parsing.ts'
 import { KIB, MIB } from '../../base/units.ts'
 
 /**

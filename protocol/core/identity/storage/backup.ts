@@ -5,8 +5,8 @@
 // The checksum is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong
 // passphrase, and does not help an attacker to guess the passphrase.
 
-import { concat, equalBytes } from '../../base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../base/encoding.ts'
+import { concat, equalBytes } from '../../base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../base/formats/encoding.ts'
 import { checkSize, type Hash } from '../../crypto/suite.ts'
 import { IDENTITY_BACKUP_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
 import {

@@ -15,10 +15,10 @@
 // can detect a rollback. IVs are random, which is safe for up to 2^32 writes per identity. That is
 // ten writes per second for thirteen years.
 
-import { BoundedMap } from '../../base/bounded-map.ts'
-import { concat, utf8 } from '../../base/bytes.ts'
-import * as t from '../../base/codec.ts'
-import { toBase64url } from '../../base/encoding.ts'
+import { BoundedMap } from '../../base/containers/bounded-map.ts'
+import { concat, utf8 } from '../../base/formats/bytes.ts'
+import * as t from '../../base/formats/codec.ts'
+import { toBase64url } from '../../base/formats/encoding.ts'
 import type { Subtle, SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { STORED_KEYS_LABEL, STORED_VALUES_LABEL } from '../root-key.ts'

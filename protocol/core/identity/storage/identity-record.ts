@@ -11,7 +11,7 @@
 // The storage key is random and is not part of any backup. Once an identity is forgotten, its
 // stored entries are unreadable even to someone who has a backup.
 
-import { concat, utf8 } from '../../base/bytes.ts'
+import { concat, utf8 } from '../../base/formats/bytes.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { PERSISTENT_IDENTITY_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'

@@ -9,7 +9,7 @@
 // rounds is stored with the secret, so the default can be raised later. Tampering with that number
 // just yields the wrong key.
 
-import { Reader, Writer } from '../../base/bytes.ts'
+import { Reader, Writer } from '../../base/formats/bytes.ts'
 import { PASSPHRASE_ROUNDS, passphraseKey } from '../../crypto/passphrase-key.ts'
 import type { Subtle } from '../../crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'

@@ -10,9 +10,9 @@
 //
 // proofs/pair-key.pv models this file.
 
-import * as t from '../../base/basic-codecs.ts'
-import { concat, utf8, Writer } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
+import * as t from '../../base/formats/basic-codecs.ts'
+import { concat, utf8, Writer } from '../../base/formats/bytes.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { CONTEXTS } from '../../crypto/contexts.ts'
 import { isEphemeral } from '../../crypto/identity-keys.ts'

@@ -13,7 +13,7 @@
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
-import { addToCount, pickOne } from '../../../core/base/collections.ts'
+import { addToCount, pickOne } from '../../../core/base/containers/collections.ts'
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { compareBytes, compareDistance, sharedBits } from '../../key-space.ts'
 import {

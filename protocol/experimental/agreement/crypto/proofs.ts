@@ -2,7 +2,7 @@
 // decided a proposal. The verifier trusts one list of members, the *anchor*. Members can change, so
 // a proof has a certificate for each later list, and finally the one for the decision itself.
 
-import { tryDecode } from '../../../core/base/basic-codecs.ts'
+import { tryDecode } from '../../../core/base/formats/basic-codecs.ts'
 import { Epoch } from '../epoch.ts'
 import type { Certificate } from '../types.ts'
 import { type Crypto, hasQuorum } from './signatures.ts'

@@ -9,9 +9,9 @@
 // Decoding derives each `signer` and `proposer` from the public key next to the signature, so a
 // valid signature proves those ids.
 
-import { tryDecode } from '../../../core/base/basic-codecs.ts'
-import { concat, utf8 } from '../../../core/base/bytes.ts'
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { tryDecode } from '../../../core/base/formats/basic-codecs.ts'
+import { concat, utf8 } from '../../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../../core/crypto/suite.ts'
 import type { Epoch } from '../epoch.ts'
 import type { Ledger } from '../ledger.ts'

@@ -5,9 +5,9 @@
 // `…WithIds` functions then add the ids of proposals and signers, which are hashes and can only be
 // computed asynchronously.
 
-import { WireError } from '../../../core/base/bytes.ts'
-import * as t from '../../../core/base/codec.ts'
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { WireError } from '../../../core/base/formats/bytes.ts'
+import * as t from '../../../core/base/formats/codec.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import { type Hash, SIZES } from '../../../core/crypto/suite.ts'
 import { derivePeerId } from '../../../core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../core/identity/peer-id.ts'

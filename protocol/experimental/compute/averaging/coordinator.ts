@@ -4,7 +4,7 @@
 // A *tag* identifies the vector that a group averages round after round. The *base* is the previous
 // average, to which each round adds the mean change.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
 import { randomU32 } from '../../../core/base/machine-interface.ts'
 import { type Frame, NO_BASE_HASH } from '../frames.ts'
 import { GATHER_MS_MAX } from '../limits.ts'

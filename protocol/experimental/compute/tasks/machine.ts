@@ -7,7 +7,7 @@
 //    same bytes. Peers that were caught returning a wrong result do not count.
 // 2. A job ends with one `resolve` or `reject`.
 
-import { equalBytes } from '../../../core/base/bytes.ts'
+import { equalBytes } from '../../../core/base/formats/bytes.ts'
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { JOB_IDLE_MS_MAX } from '../limits.ts'

@@ -1,7 +1,7 @@
 // One task of `compute.map`: who is working on it, and what each peer has returned for it. Peers
 // may be faulty or hostile, so several of them run the same task, and their results are compared.
 
-import { equalBytes } from '../../../core/base/bytes.ts'
+import { equalBytes } from '../../../core/base/formats/bytes.ts'
 
 export interface PeerResult {
   readonly peer: string

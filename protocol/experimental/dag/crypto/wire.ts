@@ -8,9 +8,9 @@
 // place of the agreement's id, so it cannot be replayed as a proposal, or in another DAG.
 
 import { sha256 } from '@noble/hashes/sha2.js'
-import { utf8 } from '../../../core/base/bytes.ts'
-import * as t from '../../../core/base/codec.ts'
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { utf8 } from '../../../core/base/formats/bytes.ts'
+import * as t from '../../../core/base/formats/codec.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import { type Hash, SIZES, type SigningKey } from '../../../core/crypto/suite.ts'
 import { type Crypto, isSignedFor, signProposal } from '../../agreement/crypto/signatures.ts'
 import { decodeProposal, ignoreMalformed } from '../../agreement/crypto/wire.ts'

@@ -8,8 +8,8 @@
 //   middle box     delivery hop 32 ‖ delivery box 17,579
 //   delivery box   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
 
-import { concat, utf8, Writer } from '../../../core/base/bytes.ts'
-import * as t from '../../../core/base/codec.ts'
+import { concat, utf8, Writer } from '../../../core/base/formats/bytes.ts'
+import * as t from '../../../core/base/formats/codec.ts'
 import { open, seal } from '../../../core/crypto/hpke.ts'
 import type { KemKeyPair, Suite } from '../../../core/crypto/suite.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'

@@ -9,8 +9,8 @@
 //
 // A loop needs no signature, because only its sender knows its id. Its key and signature are zeros.
 
-import { concat, utf8 } from '../../../core/base/bytes.ts'
-import * as t from '../../../core/base/codec.ts'
+import { concat, utf8 } from '../../../core/base/formats/bytes.ts'
+import * as t from '../../../core/base/formats/codec.ts'
 import { open, seal } from '../../../core/crypto/hpke.ts'
 import { type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../../core/crypto/suite.ts'
 import { isKeyOf } from '../../../core/identity/keys.ts'

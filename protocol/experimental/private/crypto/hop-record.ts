@@ -4,8 +4,8 @@
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1985 ‖ signature 3309 of key and period
 
-import { concat, utf8 } from '../../../core/base/bytes.ts'
-import * as t from '../../../core/base/codec.ts'
+import { concat, utf8 } from '../../../core/base/formats/bytes.ts'
+import * as t from '../../../core/base/formats/codec.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../core/crypto/suite.ts'
 import { isKeyOf } from '../../../core/identity/keys.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'

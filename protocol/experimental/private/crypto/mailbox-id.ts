@@ -1,7 +1,7 @@
 // The ids of private mailboxes and of the envelopes stored in them.
 
-import { utf8 } from '../../../core/base/bytes.ts'
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { utf8 } from '../../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../../../core/identity/peer-id.ts'
 

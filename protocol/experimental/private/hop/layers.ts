@@ -4,7 +4,7 @@
 // A cell holds an encrypted *box* for the middle hop, which holds one for the delivery hop. That
 // one holds the envelope with the message, and names the recipient's mailbox.
 
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { type Cell, type EntryStatus, isCover, type RouteFrame } from '../frames.ts'
 import {

@@ -4,7 +4,7 @@
 //
 // This file has what all hops share. layers.ts has the rules of the entry, middle and delivery hop.
 
-import { shuffled } from '../../../core/base/collections.ts'
+import { shuffled } from '../../../core/base/containers/collections.ts'
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import type { BoxContent } from '../crypto/boxes.ts'

@@ -5,7 +5,7 @@
 // random order, and each packet uses one slot. So a user sends equally many packets to all hops,
 // whether or not it has messages.
 
-import { shuffled } from '../../../core/base/collections.ts'
+import { shuffled } from '../../../core/base/containers/collections.ts'
 import type { Random } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, SLOTS_PER_HOP } from '../limits.ts'

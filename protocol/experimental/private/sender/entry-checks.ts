@@ -1,7 +1,7 @@
 // Judges whether a user's entry hop, the first peer of its private route, can serve it safely. The
 // evidence is the status that the hop sends regularly, and the edge's directory of all hops.
 
-import { equalBytes } from '../../../core/base/bytes.ts'
+import { equalBytes } from '../../../core/base/formats/bytes.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { type Hop, hopsIn } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'

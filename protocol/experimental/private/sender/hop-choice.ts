@@ -6,7 +6,7 @@
 // *layer*: entry, middle or delivery. A route passes through one hop of each, in that order. The
 // *ranking* is this user's own order of preference among hops.
 
-import { shuffled } from '../../../core/base/collections.ts'
+import { shuffled } from '../../../core/base/containers/collections.ts'
 import type { Random } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, UNKNOWN_ASN } from '../directory.ts'

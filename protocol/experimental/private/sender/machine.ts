@@ -6,7 +6,7 @@
 // and delivery hop at the ends of its route (route-ends.ts), and picks a new middle hop for each
 // cell.
 
-import { pickOne } from '../../../core/base/collections.ts'
+import { pickOne } from '../../../core/base/containers/collections.ts'
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, type Layer, takeCensus } from '../directory.ts'

@@ -5,7 +5,7 @@
 // Only messages that a peer sent with its own pass or over its own socket count, so no peer can be
 // blamed for another's actions.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
 import { type PeerId, peerIdText } from '../../../core/identity/peer-id.ts'
 import { BAN_WEIGHT_MIN } from './limits.ts'
 

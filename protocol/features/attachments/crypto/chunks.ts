@@ -9,8 +9,8 @@
 // A chunk depends on the next one, so a file is encrypted and uploaded from its end. That takes a
 // single pass, and no list of hashes.
 
-import { concat, equalBytes, utf8 } from '../../../core/base/bytes.ts'
-import { encode, u32 } from '../../../core/base/codec.ts'
+import { concat, equalBytes, utf8 } from '../../../core/base/formats/bytes.ts'
+import { encode, u32 } from '../../../core/base/formats/codec.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../../core/crypto/suite.ts'
 import { sealedLength } from '../limits.ts'
 

@@ -1,8 +1,8 @@
 // Parses and builds the messages with which the edge stands in for a PeerJS server, and defines
 // their limits. The clients are spread over several Durable Objects (*shards*) by their PeerJS id.
 
+import { type JsonFields, jsonFields } from '../../../core/base/formats/parsing.ts'
 import { shardIndex } from '../../../core/base/names.ts'
-import { type JsonFields, jsonFields } from '../../../core/base/parsing.ts'
 import { MIB } from '../../../core/base/units.ts'
 import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../../core/edge/compat/limits.ts'
 

@@ -5,7 +5,7 @@
 // carries WebRTC offers for other members, and repeats it regularly. A "scrape" asks only for the
 // sizes of swarms.
 
-import { type JsonFields, jsonFields } from '../../../core/base/parsing.ts'
+import { type JsonFields, jsonFields } from '../../../core/base/formats/parsing.ts'
 import { ECHOED_ID_LENGTH_MAX } from '../../../core/edge/compat/limits.ts'
 import { TRACKER_SWARMS_MAX } from './limits.ts'
 

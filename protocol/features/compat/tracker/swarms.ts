@@ -4,7 +4,7 @@
 // A swarm is the set of WebTorrent clients that have announced the same info hash. A seeder is a
 // member that has the complete torrent.
 
-import { firstIndex } from '../../../core/base/collections.ts'
+import { firstIndex } from '../../../core/base/containers/collections.ts'
 import { type Random, randomU32 } from '../../../core/base/machine-interface.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 import type { Announce } from './requests.ts'

@@ -1,7 +1,7 @@
 // Parses and builds the frames with which the edge stands in for a y-webrtc signaling server. The
 // frames are JSON text. Clients subscribe and publish to topics, and a topic is the name of a room.
 
-import { jsonFields } from '../../../core/base/parsing.ts'
+import { jsonFields } from '../../../core/base/formats/parsing.ts'
 import {
   ECHOED_ID_LENGTH_MAX,
   SIGNALING_LIMITS,

@@ -2,7 +2,7 @@
 // frames carry changes to a Yjs document, and awareness frames carry each client's short-lived
 // state, such as its cursor. Numbers are varints, and a length precedes each byte string.
 
-import { Reader, utf8, Writer } from '../../../core/base/bytes.ts'
+import { Reader, utf8, Writer } from '../../../core/base/formats/bytes.ts'
 import { KIB } from '../../../core/base/units.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
 

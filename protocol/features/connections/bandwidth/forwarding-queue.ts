@@ -11,7 +11,7 @@
 // An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the
 // queue slows it down without dropping anything.
 
-import { addToCount } from '../../../core/base/collections.ts'
+import { addToCount } from '../../../core/base/containers/collections.ts'
 import { KIB, MIB } from '../../../core/base/units.ts'
 
 /** Maximum cost of the records that wait for one receiver. */

@@ -1,7 +1,7 @@
 // The rate limits and measurements that the bandwidth machine (machine.ts) keeps for one peer. Each
 // `reserve` method charges one limit, and returns the time at which that limit allows the send.
 
-import { PRIORITIES, type Priority } from '../../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../../core/base/containers/priority-queue.ts'
 import { LIVE_MS } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'

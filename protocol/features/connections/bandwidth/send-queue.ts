@@ -2,7 +2,7 @@
 // that the limits of its receiver allow, and then for its part of the total upload, which is
 // divided among the shares by weighted fair queueing.
 
-import { PriorityQueue } from '../../../core/base/priority-queue.ts'
+import { PriorityQueue } from '../../../core/base/containers/priority-queue.ts'
 import { SHARES, type Share } from '../../../core/base/traffic.ts'
 import { NEVER } from '../../../core/base/units.ts'
 import type { ConnectionSettings } from '../settings.ts'

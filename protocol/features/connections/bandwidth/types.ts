@@ -1,7 +1,7 @@
 // The configuration, inputs and effects of the bandwidth machine, which decides when this client
 // may send how many bytes to each peer.
 
-import type { Priority } from '../../../core/base/priority-queue.ts'
+import type { Priority } from '../../../core/base/containers/priority-queue.ts'
 import type { Share } from '../../../core/base/traffic.ts'
 import type { ConnectionSettings } from '../settings.ts'
 

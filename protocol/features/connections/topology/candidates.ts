@@ -6,7 +6,7 @@
 // and wait for its roster. While the edge is unreachable, we ask our neighbours to introduce theirs
 // instead.
 
-import { pickOne } from '../../../core/base/collections.ts'
+import { pickOne } from '../../../core/base/containers/collections.ts'
 import type { Random } from '../../../core/base/machine-interface.ts'
 import type { Backoff } from '../backoff.ts'
 import { ANSWER_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'

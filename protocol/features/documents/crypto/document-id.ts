@@ -1,6 +1,6 @@
 // A document's id is a hash of its creator's id and a salt, so nobody else can create it.
 
-import { utf8 } from '../../../core/base/bytes.ts'
+import { utf8 } from '../../../core/base/formats/bytes.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 
 export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {

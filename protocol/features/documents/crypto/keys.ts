@@ -3,7 +3,7 @@
 // The content of an envelope is the member's secret: the read key, followed by the write key or,
 // for a reader, by the public key with which it verifies that a live edit is a writer's.
 
-import { concat, equalBytes, utf8 } from '../../../core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../../core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../core/base/units.ts'
 import * as hpke from '../../../core/crypto/hpke.ts'
 import { type AeadKey, SIZES, type Suite } from '../../../core/crypto/suite.ts'

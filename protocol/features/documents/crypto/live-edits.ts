@@ -7,7 +7,7 @@
 // so they get the public half of an Ed25519 key that is derived from the write key. That check is
 // the only part of documents that is not post-quantum.
 
-import { concat } from '../../../core/base/bytes.ts'
+import { concat } from '../../../core/base/formats/bytes.ts'
 import { lazy } from '../../../core/base/promises.ts'
 import { NO_BYTES } from '../../../core/base/units.ts'
 import { SIZES, type Suite } from '../../../core/crypto/suite.ts'

@@ -1,7 +1,7 @@
 // Derives the keys that belong to one member of a document. The member signs its entries with one,
 // authenticates its socket with another, and opens its envelopes with the third.
 
-import { utf8 } from '../../../core/base/bytes.ts'
+import { utf8 } from '../../../core/base/formats/bytes.ts'
 import type { KemKeyPair, SigningKey, Suite } from '../../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../../core/identity/keys.ts'
 import type { MemberRecord } from '../entry.ts'

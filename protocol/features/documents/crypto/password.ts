@@ -1,7 +1,7 @@
 // Turns a room's password into the seed, the secret from which all users of that password derive
 // the id and the keys of the room's document.
 
-import { utf8 } from '../../../core/base/bytes.ts'
+import { utf8 } from '../../../core/base/formats/bytes.ts'
 import { passphraseKey } from '../../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../../core/crypto/subtle-crypto.ts'
 

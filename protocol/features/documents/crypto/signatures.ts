@@ -5,8 +5,8 @@
 // An entry is covered by a later entry of the same signer that contains its hash, so that one
 // signature proves both.
 
-import { concat, equalBytes, utf8, Writer } from '../../../core/base/bytes.ts'
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { concat, equalBytes, utf8, Writer } from '../../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../core/base/units.ts'
 import type { PlatformSuite } from '../../../core/crypto/platform-suite.ts'
 import type { SigningKey } from '../../../core/crypto/suite.ts'

@@ -5,8 +5,8 @@
 // time in milliseconds, and the HMAC-SHA-256 of `TIME.BODY` in base64url. The key is derived from
 // TOKEN_SECRET, so that no signature can pass for a token or for the server's credential.
 
-import { concat, utf8 } from '../../../core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../core/base/encoding.ts'
+import { concat, utf8 } from '../../../core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../core/base/formats/encoding.ts'
 import { MINUTE_MS } from '../../../core/base/units.ts'
 import type { Subtle, SubtleKey } from '../../../core/crypto/subtle-crypto.ts'
 

@@ -1,7 +1,7 @@
 // Derives a topic's tag, and the key that encrypts its message bodies, from its password.
 
-import { utf8 } from '../../../core/base/bytes.ts'
-import { toBase64url } from '../../../core/base/encoding.ts'
+import { utf8 } from '../../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import { passphraseKey } from '../../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../../core/crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../../core/crypto/suite.ts'

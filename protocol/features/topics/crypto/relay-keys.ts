@@ -1,8 +1,8 @@
 // The values that a topic's relay derives from the edge's secret: the key with which it endorses
 // publishers, and the names of the groups.
 
-import { Reader, utf8 } from '../../../core/base/bytes.ts'
-import { toHex } from '../../../core/base/encoding.ts'
+import { Reader, utf8 } from '../../../core/base/formats/bytes.ts'
+import { toHex } from '../../../core/base/formats/encoding.ts'
 import { type Ed25519Key, nativeEd25519 } from '../../../core/crypto/ed25519.ts'
 import type { Subtle } from '../../../core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'

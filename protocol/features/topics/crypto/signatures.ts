@@ -9,8 +9,8 @@
 // shows which Ed25519 key belongs to the peer. The core calls that key's signatures "compact",
 // because they are much shorter than its post-quantum ones.
 
-import { concat, equalBytes, utf8, Writer } from '../../../core/base/bytes.ts'
-import * as t from '../../../core/base/codec.ts'
+import { concat, equalBytes, utf8, Writer } from '../../../core/base/formats/bytes.ts'
+import * as t from '../../../core/base/formats/codec.ts'
 import type { Ed25519Key } from '../../../core/crypto/ed25519.ts'
 import { checkSize, type IdentityKey, SIZES, type Suite } from '../../../core/crypto/suite.ts'
 import { type CompactVerifier, compactVerifier } from '../../../core/identity/compact-signatures.ts'

@@ -5,8 +5,8 @@
 // Signatures are checked outside the state machine: we emit `checkCertificate` or `checkMessage`,
 // and a certificate that turns out to be valid comes back through `addVerified`.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
-import { equalBytes } from '../../../core/base/bytes.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
+import { equalBytes } from '../../../core/base/formats/bytes.ts'
 import { CERTIFICATES_MAX, messageCost, REPLAY_MS } from '../limits.ts'
 import type { Certificate, TopicMessage } from '../message.ts'
 import { type Emit, RELAY } from './types.ts'

@@ -20,8 +20,8 @@
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's
 // clock, which we learn from the welcome.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
-import { equalBytes } from '../../../core/base/bytes.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
+import { equalBytes } from '../../../core/base/formats/bytes.ts'
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import { type Rate, RateLimiter } from '../../../core/base/token-bucket.ts'
 import { NEVER, NO_BYTES } from '../../../core/base/units.ts'

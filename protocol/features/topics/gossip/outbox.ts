@@ -12,7 +12,7 @@
 // A reliable message has an entry here. The entry waits for the relay's acceptance, then for an
 // echo, and then stays until it expires, in case we have to resend the message after reconnecting.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
 import { NEVER } from '../../../core/base/units.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import {

@@ -9,7 +9,7 @@
 // We may have seen any of its messages up to that mark, and so we deliver none of them again. This
 // way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
 import { extractCertificateId, messageTimeMs, type TopicMessage } from '../message.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
 

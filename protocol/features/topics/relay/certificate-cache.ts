@@ -1,7 +1,7 @@
 // The certificates that a relay object has verified.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
-import { equalBytes } from '../../../core/base/bytes.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
+import { equalBytes } from '../../../core/base/formats/bytes.ts'
 import { CERTIFICATES_MAX } from '../limits.ts'
 import type { Certificate } from '../message.ts'
 import type { CachedCertificate } from './types.ts'

@@ -6,8 +6,8 @@
 // it. Its newest part is saved with one of the sockets, so that it survives hibernation. A new
 // child in the tree is sent a full snapshot.
 
-import { BoundedMap } from '../../../core/base/bounded-map.ts'
-import * as t from '../../../core/base/codec.ts'
+import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
+import * as t from '../../../core/base/formats/codec.ts'
 import { NEVER } from '../../../core/base/units.ts'
 import { MESSAGE } from '../frames.ts'
 import { REPLAY_MS } from '../limits.ts'

@@ -1,6 +1,6 @@
 // The frames of a roll call.
 
-import * as t from '../../../../protocol/core/base/codec.ts'
+import * as t from '../../../../protocol/core/base/formats/codec.ts'
 
 // Two peers have one link however many rooms they share, so each frame names its room.
 const room = t.sized(t.text, t.u16)

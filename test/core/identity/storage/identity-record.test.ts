@@ -3,7 +3,7 @@
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
-import { concat, utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import {
   PASSPHRASE_ROUNDS,
   passphraseKey,

@@ -2,7 +2,7 @@
 // a flag that says whether it is genuine. Verifying one takes as much simulated time as it would in
 // a browser.
 
-import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 
 /** Time that a laptop takes to verify an ML-DSA-65 signature in JavaScript. */

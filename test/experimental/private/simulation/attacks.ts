@@ -1,7 +1,7 @@
 // Attacks on private routes. Each returns true if it succeeds. attacks.sim.test.ts runs each one
 // against the code as it is, and against a copy without one defence.
 
-import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { openBox, sealBoxes } from '../../../../protocol/experimental/private/crypto/boxes.ts'
 import {

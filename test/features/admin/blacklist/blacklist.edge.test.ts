@@ -5,7 +5,7 @@ import { env } from 'cloudflare:workers'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import {
   CLOSE_CODE_BASE,

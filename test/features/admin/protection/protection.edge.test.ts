@@ -12,7 +12,7 @@ import {
   makeClientChallenge,
   roomSocketBinding,
 } from '../../../../protocol/core/admission/pass-request.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { platformSuite } from '../../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { derivePeerId, deriveSessionId } from '../../../../protocol/core/identity/keys.ts'

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { Role } from '../../../../client/features/documents/index.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { REPLACEMENTS_MAX } from '../../../../protocol/features/documents/acl-rules.ts'
 import { documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'
 import { openEpochs } from '../../../../protocol/features/documents/crypto/keys.ts'

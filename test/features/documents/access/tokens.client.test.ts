@@ -7,7 +7,7 @@ import { derivePrivateAccess } from '../../../../client/features/documents/acces
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import {
   CATALOGUE_SALT,
   documentId,

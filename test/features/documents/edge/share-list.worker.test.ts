@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { ShareList } from '../../../../durable-objects/features/documents/share-list.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import type { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
 
 it('charges the bytes of a share once, even if it is put twice at the same time', async () => {

@@ -4,7 +4,7 @@ import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import type { DocumentLog } from '../../../../durable-objects/features/documents/index.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SHARE_BYTES_MAX } from '../../../../protocol/features/documents/shares.ts'
 
 it('one sender gets 100 shares, more than 15 senders are needed to fill an inbox, and no share displaces another', async () => {

@@ -2,7 +2,7 @@
 // keys are filled with its number.
 
 import { describe, expect, it } from 'vitest'
-import { concat, WireError, Writer } from '../../../../protocol/core/base/bytes.ts'
+import { concat, WireError, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'

@@ -2,7 +2,7 @@
 // the epochs before it joined.
 
 import { expect, it } from 'vitest'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'

@@ -1,7 +1,7 @@
 // Tests key envelopes and live edits with the real algorithms.
 
 import { expect, it } from 'vitest'
-import { concat, utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'
 import { EpochKeys, openEpochs } from '../../../../protocol/features/documents/crypto/keys.ts'

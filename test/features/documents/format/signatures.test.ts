@@ -1,7 +1,7 @@
 // Tests which entries of a document count as signed, with the real algorithms.
 
 import { expect, it } from 'vitest'
-import { concat } from '../../../../protocol/core/base/bytes.ts'
+import { concat } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import type { Access } from '../../../../client/create-token.ts'
 import type { RoomDocument } from '../../../../client/features/documents/index.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import { documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'
 import {

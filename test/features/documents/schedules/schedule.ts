@@ -8,7 +8,7 @@
 
 import * as Y from 'yjs'
 import type { PrivateDocument } from '../../../../client/features/documents/index.ts'
-import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import type { MemberKeys } from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import type { LogEntry } from '../../../../protocol/features/documents/entry.ts'

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { encode, u64 } from '../../../../protocol/core/base/codec.ts'
+import { encode, u64 } from '../../../../protocol/core/base/formats/codec.ts'
 import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import { RESTORE_WINDOW_MS } from '../../../../protocol/features/documents/compaction.ts'
 import {

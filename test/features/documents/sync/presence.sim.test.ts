@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import type { PrivateDocument } from '../../../../client/features/documents/index.ts'
 import type { Access } from '../../../../protocol/core/access/access.ts'
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
-import { encode } from '../../../../protocol/core/base/codec.ts'
+import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { encode } from '../../../../protocol/core/base/formats/codec.ts'
 import { presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'
 import {
   documentFrame,

@@ -2,7 +2,7 @@
 // is damaged.
 
 import { describe, expect, it, vi } from 'vitest'
-import { concat, equalBytes, Writer } from '../../../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { openEpochs, presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'

@@ -1,8 +1,8 @@
 // Tests the tag and the key that come from a topic's password.
 
 import { expect, it } from 'vitest'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { PUBLIC, topicCipher } from '../../../../protocol/features/topics/crypto/password.ts'
 import { TOPIC_MESSAGE_ID_BYTES } from '../../../../protocol/features/topics/message.ts'
 import { oneRoundKey, oneRoundPlatform } from '../../../core/crypto/one-round.ts'

@@ -1,7 +1,7 @@
 // Minimal versions of Headers, Request and Response, with only what the product uses in the
 // simulation. Node's own classes are too slow, and reject the status code of a WebSocket upgrade.
 
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 
 type Fields = Readonly<Record<string, string>> | Iterable<readonly [string, string]>
 type Content = string | Uint8Array | ArrayBuffer | BodyStream | null | undefined

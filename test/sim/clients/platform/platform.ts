@@ -1,8 +1,8 @@
 // The simulated globals that the product sees: clocks, timers, random numbers, cryptography and the
 // network. Each one acts on behalf of the currently running realm.
 
-import { concat, equalBytes } from '../../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { concat, equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SIZES, type Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { aeadKey, cheapSuite, checksum } from '../../cheap-suite.ts'
 import { KEY_SIZES } from './bundle.ts'

@@ -2,7 +2,7 @@
 // sent through the monitoring feature.
 
 import { PROOF_OF_WORK_BITS_MAX } from '../../../../protocol/core/admission/limits.ts'
-import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
+import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
 import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { BucketTable } from '../../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { RATE_BUCKETS_MAX } from '../../../../protocol/core/edge/rate-limit/limits.ts'

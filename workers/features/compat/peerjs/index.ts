@@ -1,7 +1,7 @@
 // The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md explains how to
 // use them.
 
-import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
 import {
   isPeerjsId,

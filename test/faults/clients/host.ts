@@ -1,11 +1,11 @@
 // The code shared by client processes and pages. Both hold clients and execute the cluster's
 // commands.
 
-import { createIdentitySecret, createToken } from '../../client/features/server/index.ts'
-import type { ReadyWaypost } from '../../client/index.ts'
-import type { ConnectOptions } from '../support/clients/connect.ts'
+import { createIdentitySecret, createToken } from '../../../client/features/server/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
+import type { ConnectOptions } from '../../support/clients/connect.ts'
+import type { ClientName, Event } from '../history/events.ts'
 import { type DirectLinkState, directLinks } from './direct-links.ts'
-import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'
 
 /**

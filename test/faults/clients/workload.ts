@@ -1,19 +1,20 @@
 // One client under test. It behaves like a busy application: it uses several features at once,
 // through the public API only, and records every call, result and event. It makes no assertions,
-// because check.ts evaluates the history afterwards. The same code runs in Node and in a page.
+// because ../history/check.ts evaluates the history afterwards. The same code runs in Node and in a
+// page.
 
-import { requireDht } from '../../client/dht/index.ts'
+import { requireDht } from '../../../client/dht/index.ts'
 import {
   type Agreement,
   openAgreement,
   verifyDecision,
-} from '../../client/experimental/agreement/index.ts'
+} from '../../../client/experimental/agreement/index.ts'
 import {
   openDocument,
   openPrivateDocument,
   type SharedDocument,
-} from '../../client/features/documents/index.ts'
-import { openTopic, type Topic } from '../../client/features/topics/index.ts'
+} from '../../../client/features/documents/index.ts'
+import { openTopic, type Topic } from '../../../client/features/topics/index.ts'
 import {
   type ByteStream,
   type IncomingFile,
@@ -21,8 +22,8 @@ import {
   type ReadyRoom,
   type ReadyWaypost,
   WaypostError,
-} from '../../client/index.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+} from '../../../client/index.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type {
   CallDetails,
   CallKind,
@@ -31,8 +32,8 @@ import type {
   ClientName,
   Key,
   MessageKind,
-} from './events.ts'
-import { bytesOf, isIntact, Random } from './payloads.ts'
+} from '../history/events.ts'
+import { bytesOf, isIntact, Random } from '../payloads.ts'
 
 /** How often each activity is chosen, relative to the others. */
 const WEIGHTS = {
@@ -70,7 +71,9 @@ const STREAM_HEADER_BYTES = 32
 const PENDING_CALLS_MAX = 200
 const OPEN_ATTEMPTS_MAX = 20
 
-/** A handle would otherwise keep trying, and check.ts expects every call to end in time. */
+/**
+ * A handle would otherwise keep trying, and ../history/check.ts expects every call to end in time.
+ */
 const OPEN_LIMITS = { timeoutMs: DEFAULT_TIMEOUT_MS }
 
 export interface WorkloadOptions {

@@ -1,7 +1,7 @@
 // Splits a byte stream into length-prefixed frames, however the transport has chunked it.
 
+import { KIB, NO_BYTES } from '../units.ts'
 import { WireError } from './bytes.ts'
-import { KIB, NO_BYTES } from './units.ts'
 
 /**
  * Frames up to this size are allocated in full. Larger frames grow as their bytes arrive, so a

@@ -1,5 +1,5 @@
-// The events of a history. Clients record some (workload.ts), and the cluster records the others
-// (cluster.ts).
+// The events of a history. Clients record some (../clients/workload.ts), and the cluster records
+// the others (../cluster.ts).
 
 /**
  * Names one client instance. For example, `ada.2` is the client that replaced `ada.1` after a

@@ -5,7 +5,7 @@
 // application could observe, plus the times of the faults. They accept a lost message only for a
 // reason that the contract allows: the receiver closed or crashed, or it was notified of the loss.
 
-import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
+import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   type ClientName,
   type Key,

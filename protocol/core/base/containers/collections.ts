@@ -1,6 +1,6 @@
 // Counting in maps, searching in sorted lists, and shuffling.
 
-import type { Random } from './machine-interface.ts'
+import type { Random } from '../machine-interface.ts'
 
 /** Changes a count, and removes it from the map when it reaches zero. */
 export function addToCount<Key>(counts: Map<Key, number>, key: Key, change: number): void {

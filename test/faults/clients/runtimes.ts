@@ -6,14 +6,14 @@ import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
-import { dist, root } from '../../scripts/paths.ts'
-import { cheapNodeIdsBundled } from '../support/clients/cheap-node-ids.ts'
-import type { TestBrowser } from '../support/pages/browser.ts'
-import { bundled } from '../support/pages/bundles.ts'
-import { pageScript } from '../support/pages/page-script.ts'
-import { logStreams } from '../support/servers/child-output.ts'
-import type { ClientName, Event } from './events.ts'
-import { machineMs, record } from './history.ts'
+import { dist, root } from '../../../scripts/paths.ts'
+import { cheapNodeIdsBundled } from '../../support/clients/cheap-node-ids.ts'
+import type { TestBrowser } from '../../support/pages/browser.ts'
+import { bundled } from '../../support/pages/bundles.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
+import { logStreams } from '../../support/servers/child-output.ts'
+import type { ClientName, Event } from '../history/events.ts'
+import { machineMs, record } from '../history/history.ts'
 import type { Host } from './host.ts'
 
 export interface Runtime {
@@ -42,13 +42,13 @@ let program: Promise<string> | undefined
  */
 async function buildProgram(): Promise<string> {
   const files = await bundled({
-    entryPoints: ['test/faults/node-host.ts'],
+    entryPoints: ['test/faults/clients/node-host.ts'],
     bundle: true,
     format: 'esm',
     platform: 'node',
     target: 'node24',
     external: ['multicast-dns', '@silentbot1/nat-api'],
-    alias: { 'node-datachannel': join(root, 'test/faults/gated-datachannel.ts') },
+    alias: { 'node-datachannel': join(root, 'test/faults/clients/gated-datachannel.ts') },
     plugins: [cheapNodeIdsBundled],
   })
 
@@ -162,7 +162,7 @@ export class BrowserRuntime implements Runtime {
   }
 
   static async start(history: string): Promise<BrowserRuntime> {
-    const { TestBrowser } = await import('../support/pages/browser.ts')
+    const { TestBrowser } = await import('../../support/pages/browser.ts')
     const browser = await TestBrowser.launch({ ownProcess: true })
     return new BrowserRuntime(browser, await browser.emptyPage(), history)
   }
@@ -213,7 +213,7 @@ export class BrowserRuntime implements Runtime {
       record(this.#history, event, dateMs + dateToMachineMs),
     )
     await tab.evaluate(
-      await pageScript('faults', `export { host } from './test/faults/page-host.ts'`),
+      await pageScript('faults', `export { host } from './test/faults/clients/page-host.ts'`),
     )
 
     return tab

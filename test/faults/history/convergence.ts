@@ -1,8 +1,8 @@
 // Checks whether all clients agree at one moment. After the last fault, the run waits until this
 // check reports no problems.
 
+import type { Snapshot } from '../clients/workload.ts'
 import type { Key, Violation } from './events.ts'
-import type { Snapshot } from './workload.ts'
 
 /** Above this number of subscribers, a topic's `size` is an estimate. */
 const EXACT_TOPIC_SIZE_MAX = 10

@@ -2,9 +2,9 @@
 // through a separate proxy.
 
 import { join } from 'node:path'
-import type { FlakyProxy } from '../support/network/flaky-proxy.ts'
-import type { ClientName } from './events.ts'
-import { record } from './history.ts'
+import type { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import type { ClientName } from '../history/events.ts'
+import { record } from '../history/history.ts'
 import { type Conditions, NORMAL_CONDITIONS, type Transport } from './host.ts'
 import { BrowserRuntime, NodeRuntime, type Runtime } from './runtimes.ts'
 import type { Activity, Workload } from './workload.ts'

@@ -4,10 +4,10 @@
 
 import { syncBuiltinESMExports } from 'node:module'
 import net from 'node:net'
-import { connect as connectInNode } from '../support/clients/node-client.ts'
-import { connect as connectByRelay } from '../support/clients/relay-client.ts'
+import { connect as connectInNode } from '../../support/clients/node-client.ts'
+import { connect as connectByRelay } from '../../support/clients/relay-client.ts'
+import { record } from '../history/history.ts'
 import { directLinks } from './direct-links.ts'
-import { record } from './history.ts'
 import { Host } from './host.ts'
 
 const [history = '', label, ...proxyPorts] = process.argv.slice(2)

@@ -1,9 +1,9 @@
 // The script of a page that runs one client. The cluster injects `recordEvent` into the page, and
 // controls the client through `host`.
 
-import { connect } from '../support/clients/connect.ts'
+import { connect } from '../../support/clients/connect.ts'
+import type { Event } from '../history/events.ts'
 import { directLinks } from './direct-links.ts'
-import type { Event } from './events.ts'
 import { Host } from './host.ts'
 
 declare const recordEvent: (event: Event, dateMs: number) => void
