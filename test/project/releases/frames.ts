@@ -3,6 +3,10 @@
 
 import { vi } from 'vitest'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
+import {
+  encodeFeatureMessage,
+  tryDecodeFeatureMessage,
+} from '../../../protocol/core/wire/feature-message.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import {
   documentFrame,
@@ -37,6 +41,12 @@ function accepted<Value>(value: Value | undefined): Value {
 /** How to decode one frame on each kind of socket, by the socket's route. */
 const SOCKETS = {
   rooms(bytes: Uint8Array): Decoded {
+    // A client also sends its reports to the room, when it has something to report.
+    const message = tryDecodeFeatureMessage(bytes)
+    if (message !== undefined) {
+      return { kind: 'feature', bytes: encodeFeatureMessage(message) }
+    }
+
     const frame = decode(bytes)
     return { kind: frame.kind, bytes: encode(frame) }
   },

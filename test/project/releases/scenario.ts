@@ -4,6 +4,7 @@
 
 import { join } from 'node:path'
 import { expect, vi } from 'vitest'
+import { attachments } from '../../../client/attachments.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openAgreement, verifyDecision } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
@@ -78,6 +79,7 @@ export async function work(folder: string) {
   bobsRoom.channel('chat').on('message', (text) => text)
   await expect.poll(() => room.peers).toHaveLength(1)
   await room.channel('chat').request('Are you there?', { to: room.peers[0]! })
+  await room.channel('chat').send('Welcome, everyone')
 
   const agreement = await openAgreement(room)
   const { proof } = await agreement.propose('chair', 'ada')
@@ -89,6 +91,7 @@ export async function work(folder: string) {
 
   const notes = await openPrivateDocument(ada, 'notes').ready
   notes.doc.getText('body').insert(0, 'Agenda')
+  const budget = await notes.attach(new File(['Budget'], 'budget.txt'))
   await notes.members.add({ userId: 'bob' }, 'write')
   await expect.poll(() => notes.saved).toBe('edge')
 
@@ -108,7 +111,7 @@ export async function work(folder: string) {
 
   const backup = await identitiesIn(join(folder, 'ada-laptop')).export('ada', PASSPHRASE)
   const [adaId, agreementId, notesUrl] = [ada.id, agreement.id, notes.url]
-  return { adaId, agreementId, notesUrl, cid: String(cid), proof: [...proof], backup }
+  return { adaId, agreementId, notesUrl, budget, cid: String(cid), proof: [...proof], backup }
 }
 
 export async function expectWorkSurvived(folder: string, facts: Facts): Promise<void> {
@@ -136,6 +139,7 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   const phone = await day.open('bob', 'bob-phone')
   const notes = await openPrivateDocument(phone, facts.notesUrl).ready
   await expect.poll(() => String(notes.doc.getText('body'))).toBe('Agenda')
+  expect(await (await attachments.download(phone, facts.budget)).text()).toBe('Budget')
 
   const dht = await openDht(phone)
   expect(String((await dht.resolve(facts.adaId, 'minutes')).value)).toBe(facts.cid)
