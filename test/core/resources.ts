@@ -11,7 +11,7 @@ export const LINK: Resources = [
 
 export const STREAMS: Resources = [
   { '#streams': ['#streams', '#localCount'] },
-  { '#inFlight': ['#bySendId', '#unacknowledgedBytes', { '#pacer': ['#bytesInFlight'] }] },
+  { '#inFlight': ['#bySendId', '#unacknowledgedBytes', { pacer: ['#bytesInFlight'] }] },
   'wakeAtMs',
 ]
 
