@@ -369,9 +369,11 @@ describe('when a user signs out', () => {
   it('mail is either refused or kept for the next login, and the sender can sign out too', async () => {
     const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const phone = await open(bob.user.userId, 2)
-    await ada.dm.send('before', { to: bob.user })
 
-    for (const { waypost } of [bob, phone]) {
+    // One device leaves at a time, so that a single put carries the next message. With two, the
+    // outcome would depend on the order of their answers, as the test below shows.
+    for (const { waypost } of [phone, bob]) {
+      await ada.dm.send('before', { to: bob.user })
       await waypost.signOut()
     }
 
@@ -390,6 +392,34 @@ describe('when a user signs out', () => {
     await expect
       .poll(() => next.received)
       .toMatchObject(texts.map((text) => ({ text, from: ada.contact })))
+  })
+
+  it('mail is not called unsent while one of the mailboxes has yet to answer', async () => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const phone = await open(bob.user.userId, 2)
+    await ada.dm.send('before', { to: bob.user })
+    await Promise.all([bob.waypost.signOut(), phone.waypost.signOut()])
+
+    const { put } = MailboxApi.prototype
+    const slowAnswer = Promise.withResolvers<void>()
+    onTestFinished(() => slowAnswer.resolve())
+    let isFirst = true
+    vi.spyOn(MailboxApi.prototype, 'put').mockImplementation(async function (
+      this: MailboxApi,
+      ...args
+    ) {
+      if (isFirst && args[1][0]?.priority === 'normal') {
+        isFirst = false
+        await slowAnswer.promise
+      }
+
+      return put.apply(this, args)
+    })
+
+    await expect(ada.dm.send('unsure', { to: bob.user })).rejects.toMatchObject({
+      code: 'peer-unreachable',
+      hint: expect.stringContaining('may have arrived'),
+    })
   })
 
   it('mail for the next login survives a reload of its sender, and gets receipts', async () => {
