@@ -109,10 +109,10 @@ export async function gather(
     startGroup(stack, port),
   )
 
-  for (let joined = 0; joined < members; ) {
-    const joining = groups.slice(0, members - joined)
-    await Promise.all(joining.map((group) => group.request({ kind: 'join' })))
-    joined += joining.length
+  // Members join one at a time. Each join makes work for all others, and ten joins at once would
+  // stall the processes of a large crowd for longer than their connections allow.
+  for (let joined = 1; joined <= members; joined++) {
+    await groups[(joined - 1) % groups.length]!.request({ kind: 'join' })
 
     if (joined % GREET_EVERY === 0) {
       await groups[0]!.request({ kind: 'greet' })
