@@ -16,7 +16,7 @@ import type { Endpoint } from './base/endpoint.ts'
 import { waitForDelays } from './base/handles.ts'
 import type { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
-import { watchNetwork, watchPageHide } from './base/platform.ts'
+import { watchFreeze, watchNetwork, watchPageHide } from './base/platform.ts'
 import type { ClientReport, LinkStatus } from './base/status-report.ts'
 import type { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
@@ -115,6 +115,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
         this.links.networkChanged()
       }),
       watchPageHide(() => this.#dispatchToAllRooms('pageHidden')),
+      watchFreeze(() => this.#dispatchToAllRooms('pageFrozen')),
     ]
 
     parts.edges.events.add('moved', () => this.#dispatchToAllRooms('edgeSwitched'))
@@ -184,7 +185,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * After `edgeSwitched`, the client rejoins its rooms at the new edge, but keeps its direct
    * connections.
    */
-  #dispatchToAllRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
+  #dispatchToAllRooms(kind: 'networkChanged' | 'pageHidden' | 'pageFrozen' | 'edgeSwitched'): void {
     for (const { connection } of this.rooms.all) {
       connection.dispatch({ kind })
     }

@@ -176,7 +176,7 @@ function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint
   const isPresent = client.features?.peers.receive(from, message)
   if (!isPresent) {
     from
-      .send('service', encodeAbsenceNotice(message), { share: 'live' })
+      .send('service', encodeAbsenceNotice(message), { share: 'live', isAnswer: true })
       .catch(client.parts.failures.reporter('answering a feature'))
   }
 }

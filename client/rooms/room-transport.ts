@@ -15,6 +15,7 @@ import { concat } from '../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { type PresenceUpdate, withPosition } from '../../protocol/core/channels/messages.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { checkCredentials, type Verify } from '../../protocol/core/identity/credentials.ts'
@@ -36,7 +37,7 @@ import {
   readFrame,
   sealFrame,
 } from '../../protocol/rooms/delivery/frames.ts'
-import { HELD_BYTES_MAX, Inbox } from '../../protocol/rooms/delivery/inbox.ts'
+import { Inbox } from '../../protocol/rooms/delivery/inbox.ts'
 import { type KeyUse, RoomKeys } from '../../protocol/rooms/delivery/keys.ts'
 import { tickIntervalMs } from '../../protocol/rooms/delivery/limits.ts'
 import { Outbox } from '../../protocol/rooms/delivery/outbox.ts'
@@ -71,9 +72,8 @@ const toStayKey = ({ member, origin }: Sender) => `${endpointKey(member)} ${orig
 /** If this many of a member's unreliable frames are being opened, further ones are dropped. */
 const UNRELIABLE_OPENING_MAX = 32
 
-/**
- * What each frame counts against its sender's limit while it is being opened, besides its bytes.
- */
+/** So much of one member's frames is opened at a time. The largest message fits. */
+const OPENING_BYTES_MAX = 24 * MIB
 const OPENING_OVERHEAD_BYTES = 1_024
 
 /** A search for a key that fails sooner than this was refused, and is not worth repeating. */
@@ -167,11 +167,17 @@ export class RoomTransport {
 
     this.#outbox = new Outbox<KnownMember>({
       random: Math.random,
+      roster: this.#keys,
+      edgeTimeMs: () => connection.machine.edgeTimeMs(nowMs()),
       seal: (kind, place, body) =>
         kind === 'broadcast'
           ? this.#sealWithKey('messages', { kind, ...place }, body as Uint8Array)
           : sealFrame(identity.connectionKey, this.#origin, { kind, ...place }),
       findOwnWay: (member) => this.#findOwnWay(member),
+      hasCarrier: (member) => {
+        const link = client.links.findByEndpoint(member)
+        return link !== undefined && (link.isDirectAlive || link.via === 'relay')
+      },
       sendFrame: (member, frame, how) => {
         const body = { kind: 'frame', frame } as const
 
@@ -187,16 +193,15 @@ export class RoomTransport {
   // ---- members and the edge ---------------------------------------------------------------------
 
   /** Call this when a member has arrived, and when it is blocked or unblocked. */
-  addMember(member: KnownMember, isBlocked: boolean): void {
+  addMember(member: KnownMember): void {
     const credentials = t.tryDecode(ROOM_CREDENTIALS, member.credentials)
     if (credentials === undefined) {
       return // A guest takes no part in broadcasts and presence.
     }
 
-    this.#outbox.setMember(member, isBlocked)
-
     if (!this.#keys.has(member)) {
       this.#keys.add(member)
+      this.#outbox.addMember(member)
       this.#addSender(member, credentials)
       this.#renewOwnKeySoon()
     }
@@ -315,6 +320,7 @@ export class RoomTransport {
       openingBytes: 0,
       lastUnreliable: 0,
       inbox: new Inbox<ReceivedMessage>({
+        backlog: this.#client.links.backlog,
         deliver: (message) => this.#room.deliverAfterJoin(message),
         discard: (message, reason) =>
           reason === 'repeat'
@@ -350,7 +356,7 @@ export class RoomTransport {
     const { priority = 'normal' } = options
     const timeoutMs = Math.max(this.#client.links.settings.messageTtlMs, options.timeoutMs)
 
-    const { sending, cancel } = this.#outbox.broadcast(message, { priority, timeoutMs }, this.#keys)
+    const { sending, cancel } = this.#outbox.broadcast(message, { priority, timeoutMs })
     const deadline = Promise.withResolvers<never>()
 
     const cancelDeadline = this.setSendDeadline(options, (error) => {
@@ -469,7 +475,7 @@ export class RoomTransport {
 
   /** Resolves to false if it has failed. Whoever needs the message will then ask for it again. */
   #sendService(member: KnownMember, body: RoomMessageBody): Promise<boolean> {
-    return this.#sendByLink(member, 'service', this.#encodeService(body), {}).then(
+    return this.#sendByLink(member, 'service', this.#encodeService(body), { isAnswer: true }).then(
       () => true,
       () => false,
     )
@@ -512,7 +518,7 @@ export class RoomTransport {
         reject('invalid') // Only the link's window keeps a member from filling its inbox.
       } else {
         sender.inbox.learn(position.mark, this.#isForUs(sender, position.mark))
-        sender.inbox.addDirected(position, message)
+        sender.inbox.addDirected(position, message, size)
         this.#watch(sender)
       }
     })
@@ -608,7 +614,7 @@ export class RoomTransport {
 
     const { header } = frame
     const isOverloaded =
-      sender.openingBytes + bytes.length > HELD_BYTES_MAX ||
+      sender.openingBytes + bytes.length > OPENING_BYTES_MAX ||
       (header.kind === 'unreliable' && sender.opening.size > UNRELIABLE_OPENING_MAX)
 
     // If we drop a broadcast, we will ask for it again.
@@ -739,7 +745,7 @@ export class RoomTransport {
   }
 
   async #isSigned({ getVerify }: Sender, frame: RoomFrame): Promise<boolean> {
-    const verify = await getVerify().catch(this.#reportFailure)
+    const verify = await this.#holdWhile(frame, getVerify().catch(this.#reportFailure))
     const startedAtMs = nowMs()
     const isSigned = verify !== undefined && (await frame.verify(verify))
     this.#checkMs = nowMs() - startedAtMs
@@ -756,7 +762,8 @@ export class RoomTransport {
     const use = header.kind === 'presence' ? 'presence' : 'messages'
     const mayWait = this.#isReceiving && 'keyId' in header
 
-    const key = mayWait ? await this.#keys.find(toBase64url(header.keyId), member, use) : undefined
+    const search = mayWait ? this.#keys.find(toBase64url(header.keyId), member, use) : undefined
+    const key = search && (await this.#holdWhile(frame, search))
     const plaintext = key?.[use] && (await frame.decrypt(key[use]))
 
     if (plaintext === undefined) {
@@ -764,6 +771,11 @@ export class RoomTransport {
     }
 
     return plaintext
+  }
+
+  /** The frame's sender can prolong this wait, so the frame counts towards the backlog. */
+  #holdWhile<Result>({ size }: RoomFrame, waiting: Promise<Result>): Promise<Result | undefined> {
+    return this.#client.links.backlog.waitFor(waiting, size + OPENING_OVERHEAD_BYTES)
   }
 
   #readBroadcast(from: Endpoint, bytes: Uint8Array, via: Via, handling = UNACKNOWLEDGED) {

@@ -33,7 +33,7 @@ type ApplicationParts = Pick<RoomView, 'shared' | 'channels'>
 
 /**
  * - `visible`: the application sees the member.
- * - `blocked`: the application has blocked the member, which still shares the room's key.
+ * - `blocked`: the application has blocked the member, which still gets our keys and broadcasts.
  * - `excluded`: the member is hidden, and does not get the room's key. Either a feature keeps it
  *   out, or it is an *impostor*, whose identity does not belong to the user that the edge names.
  */
@@ -248,7 +248,7 @@ export class RoomView implements ApplicationView {
         this.client.links.findByEndpoint(member)?.withdraw(this.name)
         this.#onDeparted(member, 'revoked')
       } else if (standing === 'blocked') {
-        this.transport.addMember(member, true)
+        this.transport.addMember(member)
         this.#removeVisible(member, 'revoked')
       } else if (!this.members.isCurrent(member.connectionId)) {
         this.#onArrived(member)
@@ -272,7 +272,7 @@ export class RoomView implements ApplicationView {
       this.hostTracker.onMemberChanged(member)
     }
 
-    this.transport.addMember(member, standing === 'blocked')
+    this.transport.addMember(member)
     if (standing === 'visible') {
       this.#addVisible(member)
     }

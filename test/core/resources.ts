@@ -39,7 +39,7 @@ const ROOM_TRANSPORT: Resources = [
   '#calls',
   '#linkSends',
   '#waiting',
-  { '#outbox': ['#pending', '#submitted'] },
+  { '#outbox': ['#drafts', '#pending', '#submitted'] },
   { '#keys': ['#wishes'] },
   { '#senders.*': ['opening', 'openingBytes', { inbox: ['opening', '#added', '#heldBytes'] }] },
 ]
@@ -52,6 +52,7 @@ export const IDLE_CLIENT: Resources = [
   { 'rooms.views.*': [{ channels: CHANNELS, transport: ROOM_TRANSPORT, '#machine': MEMBERSHIP }] },
   { 'rooms.all.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
+  { 'links.backlog': ['#entries', '#bytes'] },
   { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },
 ]
 

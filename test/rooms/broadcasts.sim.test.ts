@@ -116,11 +116,9 @@ it('a direct member that has stopped reading delays one call, and not each', asy
 })
 
 it('a member that has stopped reading does not fill the queue for the others', async () => {
-  const { ada, bob, cy, members } = await fillRoom(team, 4)
+  const { ada, bob, cy } = await fillRoom(team, 3, { relayOnly: false })
   await cy.tab.run(() => cy.chat.on('message', () => new Promise(() => {})))
 
-  // With a blocked member, every broadcast takes the links.
-  await ada.tab.run((waypost) => waypost.block(members[3]!.id))
   const sendAll = (messages: unknown[]) =>
     ada.tab.run(() => Promise.all(messages.map((message) => ada.chat.send(message))))
 

@@ -68,25 +68,6 @@ describe.each(ROOM_SIZES)('in a room of %i', (size) => {
     expect(bob.received).toEqual(['first', 'before', 'after', 'from a newcomer'])
     expect(eve.received).toEqual(['first', 'before'])
   })
-
-  it('a blocked member is sent no broadcast, and is not told that it has missed one', async () => {
-    const { ada, bob, cy: eve } = await fillRoom(team, size)
-    const edge = new EdgeInClient(eve)
-
-    await ada.tab.run((waypost) => waypost.block(eve.id))
-    await say(ada, 'a secret')
-    await team.advance(MINUTE)
-    await ada.tab.run((waypost) => waypost.block(eve.id, false))
-    await say(ada, 'welcome back')
-    await team.advance(MINUTE)
-
-    expect(bob.received).toEqual(['a secret', 'welcome back'])
-    expect([eve.received, eve.events]).toEqual([['welcome back'], []])
-
-    const payloads = edge.recording.flatMap((event) => ('payload' in event ? [event.payload] : []))
-    expect(Buffer.concat(payloads).includes('welcome back')).toBe(true)
-    expect(Buffer.concat(payloads).includes('a secret')).toBe(false)
-  })
 })
 
 describe('a member that has left', () => {

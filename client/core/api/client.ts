@@ -77,6 +77,9 @@ export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends Omit
    * Blocks a peer. It disappears from your rooms and documents, and its messages are dropped. A
    * persistent identity remembers its blocked peers.
    *
+   * The peer can still read what you send to a whole room. To keep it out, ban it at the edge, or
+   * revoke its access with `backend.revoke()`.
+   *
    * @example
    * await waypost.block(peer.id)
    * await waypost.block(peer.id, false) // Unblocks the peer.

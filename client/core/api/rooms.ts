@@ -36,8 +36,12 @@ export interface Room<Presence extends object = AnyPresence>
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
   /**
-   * Resolves once you have joined, and `peers` lists those who were there before you. During an
-   * outage it keeps waiting, while `state` is `offline` and `error` says why.
+   * Resolves once you have joined. During an outage it keeps waiting, while `state` is `offline`
+   * and `error` says why.
+   *
+   * `peers` then lists those who were there before you, unless they take more than about a second
+   * to answer. Such a peer follows with a `join`, so an empty list does not prove that you are
+   * alone.
    *
    * @example
    * const { host } = await room.ready

@@ -96,3 +96,18 @@ export function watchPageHide(onHide: () => void): () => void {
   globalThis.addEventListener?.('pagehide', onHide)
   return () => globalThis.removeEventListener?.('pagehide', onHide)
 }
+
+/**
+ * Calls `onFreeze` just before the browser freezes the page. Returns a function that stops
+ * watching.
+ *
+ * Chromium then closes the page's sockets with the same code as those of a closing tab (seen in
+ * version 156 on 2027-01-01). The edge has to take that code for a leave, because a Web Worker gets
+ * no `pagehide`, and Firefox closes the sockets of a navigating page before that event.
+ */
+export function watchFreeze(onFreeze: () => void): () => void {
+  const { document } = globalThis as { document?: Document }
+
+  document?.addEventListener('freeze', onFreeze)
+  return () => document?.removeEventListener('freeze', onFreeze)
+}

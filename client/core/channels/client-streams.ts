@@ -10,6 +10,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
 import { DEPARTED_GRACE_MS, ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { ChannelEvents, Contact, Fields, RoomPeer } from '../api.ts'
@@ -32,6 +33,9 @@ import { type IncomingStream, notConnectedError, receiveStream } from './transfe
 
 /** The label of streams that belong to channels. Each feature has a label of its own. */
 const CHANNEL_STREAM = 'waypost/channel'
+
+/** What a stream counts towards the backlog until we have its header: its window and objects. */
+const NEW_STREAM_BYTES = 32 * KIB
 
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
@@ -308,12 +312,16 @@ export class ClientStreams {
   async #routeToChannel(stream: PeerStream, from: PeerLink): Promise<void> {
     const { links, channels } = this.#client
     const readOffer = (offer: unknown) => this.#downloads.receiveOffer(stream, from, offer)
+    const giveUp = () => stream.refuse('too-many-waiting')
     let incoming: IncomingStream
 
     try {
+      links.backlog.set(giveUp, NEW_STREAM_BYTES)
       incoming = await receiveStream(stream, readOffer)
     } catch (error) {
       return this.#onHeaderFailure(stream, error)
+    } finally {
+      links.backlog.set(giveUp, 0)
     }
 
     // A blocked peer gets the same refusal as a peer that shares no room with us.
@@ -371,7 +379,9 @@ function machineKey({ id, connectionId }: PeerLink): string {
 // ---- streams that wait for a listener -----------------------------------------------------------
 
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
-const WAITING_STREAMS_MAX = 16
+const WAITING_PER_CHANNEL_MAX = 16
+/** The same for all channels of a room together, because peers can invent channels. */
+const WAITING_STREAMS_MAX = 256
 
 /** A stream or a file that is new to the application. Its `kind` is the name of its event. */
 type NewStream = Exclude<IncomingStream, { kind: 'resumption' }>
@@ -388,12 +398,10 @@ interface StreamChannel<From> {
 }
 
 /** `oncePer` cannot return a generic function, so we state the type of its result ourselves. */
-type GetWaitingStreams = <From>(channel: StreamChannel<From>) => WaitingStreams<From>
+type GetWaitingStreams = <From>(channels: StreamChannels<From>) => WaitingStreams<From>
 
-/** Returns the channel's queue, and creates it on first use. */
-const getWaitingStreams = oncePer(
-  (channel: StreamChannel<never>) => new WaitingStreams(channel),
-) as GetWaitingStreams
+/** Returns the queue that these channels share, and creates it on first use. */
+const getWaitingStreams = oncePer((_channels: object) => new WaitingStreams()) as GetWaitingStreams
 
 /** Passes a stream to the channel that it names. The sender's rights must have been checked. */
 function passToChannel<From extends Contact>(
@@ -411,33 +419,38 @@ function passToChannel<From extends Contact>(
     return incoming.stream.refuse('too-many-waiting')
   }
 
-  getWaitingStreams(channel).receive(incoming, from)
+  getWaitingStreams(channels).receive({ channel, incoming, from })
+}
+
+interface WaitingStream<From> {
+  readonly channel: StreamChannel<From>
+  readonly incoming: NewStream
+  readonly from: From
 }
 
 class WaitingStreams<From> {
-  readonly #listeners: Listeners<ChannelEvents<unknown, unknown, From>>
-  readonly #queue: { readonly incoming: NewStream; readonly from: From }[] = []
-
-  constructor(channel: StreamChannel<From>) {
-    this.#listeners = channel.listeners
-    channel.watchListeners(() => this.#deliverOrDiscard())
-  }
+  readonly #queue: WaitingStream<From>[] = []
 
   /**
    * Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control
    * limits how much data a waiting stream buffers.
    */
-  receive(incoming: NewStream, from: From): void {
+  receive(waiting: WaitingStream<From>): void {
+    const { channel, incoming } = waiting
+
     // Discard cancelled streams first, so that they do not count against the limit.
     this.#deliverOrDiscard()
 
-    const hasListener = this.#listeners.has(incoming.kind)
-    if (!hasListener && this.#queue.length >= WAITING_STREAMS_MAX) {
+    const ofChannel = this.#queue.filter((other) => other.channel === channel)
+    const isFull =
+      ofChannel.length >= WAITING_PER_CHANNEL_MAX || this.#queue.length >= WAITING_STREAMS_MAX
+    if (isFull && !channel.listeners.has(incoming.kind)) {
       return incoming.stream.refuse('too-many-waiting')
     }
 
     incoming.stream.accept()
-    this.#queue.push({ incoming, from })
+    channel.watchListeners(() => this.#deliverOrDiscard())
+    this.#queue.push(waiting)
     this.#deliverOrDiscard()
   }
 
@@ -447,16 +460,16 @@ class WaitingStreams<From> {
     const taken = this.#queue.splice(0)
 
     for (const waiting of taken) {
-      const { incoming, from } = waiting
+      const { channel, incoming, from } = waiting
       const { stream } = incoming
       if (stream.readError !== undefined) {
         stream.reset()
-      } else if (!this.#listeners.has(incoming.kind)) {
+      } else if (!channel.listeners.has(incoming.kind)) {
         this.#queue.push(waiting)
       } else if (incoming.kind === 'file') {
-        this.#listeners.emit('file', incoming.file, { from })
+        channel.listeners.emit('file', incoming.file, { from })
       } else {
-        this.#listeners.emit('stream', stream, { from })
+        channel.listeners.emit('stream', stream, { from })
       }
     }
   }

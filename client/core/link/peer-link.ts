@@ -9,7 +9,9 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import type { EndpointIds } from '../../../protocol/core/identity/credentials.ts'
+import type { Backlog } from '../../../protocol/core/link/backlog.ts'
 import { type OwnKeys, PairKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
 import type { Lane } from '../../../protocol/core/link/frames.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
@@ -53,6 +55,12 @@ const NO_RIGHTS: MemberAccess = { denied: ALL_DENIED, user: '' }
 /** How long we leave the first offer of a direct connection to an endpoint that is making one. */
 const OFFER_WAIT_MS = 2_000
 
+/** From a blocked peer we need only room keys, so we drop its incomplete messages at this size. */
+const BLOCKED_FRAGMENT_BYTES_MAX = MIB
+
+/** What a queued message costs in promises and timers. */
+const MESSAGE_OVERHEAD_BYTES = 2 * KIB
+
 /** Forwards frames to the endpoint: a room that we share, or a circuit through a third peer. */
 export interface Relay extends Carrier {
   /** Undefined for a circuit. */
@@ -85,6 +93,8 @@ export interface DeliveryCounts {
 /** What all links of a client share (links.ts). */
 export interface LinkOwner {
   readonly ownKeys: OwnKeys
+  readonly backlog: Backlog
+  readonly blocked: ReadonlySet<string>
   readonly listener: LinkListener
   readonly counts: DeliveryCounts
   readonly settings: PeerLinkSettings
@@ -185,6 +195,7 @@ export class PeerLink implements Endpoint {
         owner.counts.receivedBytes += bytes.length
         if (!this.isClosed) {
           this.#dispatch({ kind: 'packet', via, bytes })
+          this.#limitFragments()
         }
       },
       // A relay may look fine from here and still not reach the endpoint, so we follow its choice.
@@ -349,6 +360,17 @@ export class PeerLink implements Endpoint {
     this.#secure.receive(carrier, frame)
   }
 
+  #limitFragments(): void {
+    const { received } = this
+    const { backlog, blocked } = this.#owner
+
+    if (blocked.has(this.id) && received.fragmentBytes > BLOCKED_FRAGMENT_BYTES_MAX) {
+      received.dropFragments()
+    }
+
+    backlog.set(received.dropFragments, received.fragmentBytes)
+  }
+
   receiveRelayed(provider: object, frame: Uint8Array): void {
     const relay = this.#relays.get(provider)
     return relay === undefined ? this.dropped('unknown-peer') : this.receive(relay, frame)
@@ -380,7 +402,7 @@ export class PeerLink implements Endpoint {
   /** Queues a message, and resolves when the endpoint has accepted it. */
   async send(lane: Lane, data: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
-    const { settings, counts } = this.#owner
+    const { settings, counts, backlog } = this.#owner
 
     if (this.isClosed) {
       throw rejectionError('not-in-room')
@@ -410,14 +432,18 @@ export class PeerLink implements Endpoint {
       settle: outcome.resolve,
     }
 
-    this.#dispatch({ kind: 'send', message })
-    const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
+    const giveUp = (reason: 'timeout' | 'aborted' = 'aborted') => {
       outcome.resolve(reason)
       this.#dispatch({ kind: 'cancel', message })
-    })
+    }
+
+    this.#dispatch({ kind: 'send', message })
+    const cancelDeadline = setDeadline({ timeoutMs, signal }, giveUp)
+    backlog.set(giveUp, options.isAnswer ? data.length + MESSAGE_OVERHEAD_BYTES : 0)
 
     const sending = outcome.promise.then((result) => {
       cancelDeadline()
+      backlog.set(giveUp, 0)
 
       if (result === 'direct' || result === 'relay') {
         counts.delivered++
@@ -490,6 +516,7 @@ export class PeerLink implements Endpoint {
     this.#closeError = error
     this.#offerAlarm?.cancel()
     this.#relays.clear()
+    this.#owner.backlog.set(this.received.dropFragments, 0)
 
     // The machine keeps running without carriers, because verdicts must still reach `received`.
     this.#dispatch({ kind: 'close' })

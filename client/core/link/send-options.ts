@@ -28,6 +28,11 @@ export interface LinkSendOptions extends Pick<OutgoingMessage, 'connection' | 'o
    * The message is withdrawn if its recipient loses access to this room, which may be `NO_ROOM`.
    */
   readonly room?: string
+  /**
+   * The endpoint can make us send any number of such messages, and need not acknowledge them. They
+   * therefore count towards the backlog, which may abort them.
+   */
+  readonly isAnswer?: boolean
 }
 
 /** Applies bandwidth limits to reliable messages. A result of undefined means that none applies. */
@@ -68,8 +73,7 @@ const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: s
   },
   overloaded: {
     code: 'declined',
-    message:
-      'the peer rejected the message, because too many messages are waiting for a listener there',
+    message: 'the peer rejected the message, because too many are incomplete or lack a listener',
   },
   unwanted: { code: 'declined', message: 'the peer rejected the message' },
 }

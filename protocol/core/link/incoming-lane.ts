@@ -6,16 +6,15 @@ import { concat } from '../base/formats/bytes.ts'
 import type { PathName } from '../base/traffic.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { Lane, PartOf } from './frames.ts'
-import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, WRAPPED_MESSAGE_BYTES_MAX } from './limits.ts'
-
-/** An honest sender never has more unsettled fragments than this, even if all are empty. */
-const FRAGMENTS_MAX = LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES
+import {
+  LINK_OVERHEAD_BYTES,
+  LINK_WINDOW_BYTES,
+  LINK_WINDOW_FRAGMENTS,
+  WRAPPED_MESSAGE_BYTES_MAX,
+} from './limits.ts'
 
 /** An honest sender stops when the window closes, but may just have finished a large message. */
 const UNREAD_BYTES_MAX = WRAPPED_MESSAGE_BYTES_MAX + 2 * LINK_WINDOW_BYTES
-
-/** So many rejections fit into one acknowledgement. */
-const REJECTIONS_MAX = 1_000
 
 /** A whole message, and the number of its last fragment. */
 export interface IncomingMessage {
@@ -49,6 +48,11 @@ export class IncomingLane {
 
   constructor(lane: Lane) {
     this.#lane = lane
+  }
+
+  /** What `dropFragments` would free. */
+  get fragmentBytes(): number {
+    return this.#earlyBytes + (this.#pieces ? this.#pieceBytes : 0)
   }
 
   /** Returns the messages that are complete now, or undefined if the sender ignores its window. */
@@ -106,7 +110,7 @@ export class IncomingLane {
     let unsettled = this.#missing
 
     for (const [number, reason] of this.#unaccepted) {
-      if (reason === 'undecided' || rejected.length === REJECTIONS_MAX) {
+      if (reason === 'undecided') {
         unsettled = number
         break
       }
@@ -164,7 +168,7 @@ export class IncomingLane {
     const isEarly = number > this.#missing
 
     return (
-      number < this.#base + FRAGMENTS_MAX &&
+      number < this.#base + LINK_WINDOW_FRAGMENTS &&
       this.#unreadBytes <= UNREAD_BYTES_MAX &&
       (!isEarly || this.#earlyBytes + data.length <= LINK_WINDOW_BYTES)
     )
@@ -202,7 +206,7 @@ export class IncomingLane {
     }
 
     if (this.#pieces === undefined) {
-      this.#unaccepted.set(number, 'unwanted')
+      this.#unaccepted.set(number, 'overloaded')
       return
     }
 

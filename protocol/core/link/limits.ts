@@ -27,6 +27,9 @@ export const WRAPPED_MESSAGE_BYTES_MAX = LINK_MESSAGE_BYTES_MAX + 64 * KIB
 /** The window of each lane. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
 export const LINK_WINDOW_BYTES = 2 * MIB
 
+/** The window also ends after this many fragments, whose verdicts fit into one acknowledgement. */
+export const LINK_WINDOW_FRAGMENTS = 1_000
+
 /** What each fragment and each unread message counts against the window, besides its own bytes. */
 export const LINK_OVERHEAD_BYTES = 64
 

@@ -133,6 +133,18 @@ export class Received {
     return this.lanes.size === 0 && this.#datagrams.size === 0
   }
 
+  /** The size of the fragments that are not in a whole message yet. */
+  get fragmentBytes(): number {
+    return [...this.lanes.values()].reduce((sum, lane) => sum + lane.fragmentBytes, 0)
+  }
+
+  /** Frees those. Their sender repeats the early ones, and an incomplete message is rejected. */
+  readonly dropFragments = (): void => {
+    for (const lane of this.lanes.values()) {
+      lane.dropFragments()
+    }
+  }
+
   /** Returns false if we may have had this datagram before. */
   addDatagram(number: number): boolean {
     const isNew = number > this.#forgottenDatagram && !this.#datagrams.has(number)
@@ -377,10 +389,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#relayWindowBytes = undefined
     this.direct = undefined
     this.observer = undefined
-
-    for (const lane of this.#options.received.lanes.values()) {
-      lane.dropFragments()
-    }
+    this.#options.received.dropFragments()
   }
 
   #outgoingLane(name: Lane, nowMs: number): OutgoingLane {

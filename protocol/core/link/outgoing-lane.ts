@@ -16,6 +16,7 @@ import {
   FRAGMENT_BYTES_MAX,
   LINK_OVERHEAD_BYTES,
   LINK_WINDOW_BYTES,
+  LINK_WINDOW_FRAGMENTS,
   type LinkSettings,
   MAIN_CONNECTION,
 } from './limits.ts'
@@ -269,7 +270,7 @@ export class OutgoingLane {
   /** Cuts the next fragment from the queue, if the window and the message's gate allow it. */
   #cut(windowBytes: number, nowMs: number): Fragment | undefined {
     const message = this.queue.first()
-    if (message === undefined) {
+    if (message === undefined || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
       return undefined
     }
 

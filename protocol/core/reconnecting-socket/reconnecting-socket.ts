@@ -316,12 +316,12 @@ export class ReconnectingSocket {
   }
 
   /**
-   * Leaves because the page is being closed or cached, and postpones the next attempt. A page that
-   * is shown again reports `networkChanged`, which ends the wait.
+   * Closes the socket because the page is being closed, cached or frozen, and postpones the next
+   * attempt. A page that runs again reports `networkChanged`, which ends the wait.
    */
-  onPageHidden(nowMs: number): void {
+  onPageStopping(nowMs: number, { isLeaving }: { isLeaving: boolean }): void {
     if (this.#isCurrent(this.#socketId)) {
-      this.reconnect(nowMs, { isLeaving: true })
+      this.reconnect(nowMs, { isLeaving })
     }
 
     if (this.#state === 'waiting' || this.#state === 'admitting') {

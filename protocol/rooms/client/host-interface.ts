@@ -61,6 +61,8 @@ export type RoomClientInput =
    * and not just hidden in a tab. We leave the room, and rejoin if the page resumes.
    */
   | { readonly kind: 'pageHidden' }
+  /** The page is about to be frozen. We close the socket first, in a way that keeps our place. */
+  | { readonly kind: 'pageFrozen' }
   /** The current microtask has ended, so the frames collected during it can be sent. */
   | { readonly kind: 'endOfTurn' }
   | { readonly kind: 'wake' }

@@ -247,9 +247,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return
 
       case 'pageHidden':
-        // The page is being closed or cached. We leave now, and join afresh if it ever resumes.
+      case 'pageFrozen':
         this.#flush(nowMs, FINAL_MESSAGES)
-        return this.#socket.onPageHidden(nowMs)
+        return this.#socket.onPageStopping(nowMs, { isLeaving: input.kind === 'pageHidden' })
 
       case 'endOfTurn':
         return this.#flush(nowMs)

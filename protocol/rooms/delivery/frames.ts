@@ -39,7 +39,7 @@ const HEADER = t.union({
   broadcast: { ...PLACE, ...ENCRYPTED },
   /** Takes the place of a broadcast that was cancelled before it had left. */
   cancelled: PLACE,
-  /** Says in the log that a broadcast exists, which is too large for it or must stay out of it. */
+  /** Says in the log that a broadcast exists, which is too large for it. */
   notice: PLACE,
   /** Later ones have a higher `version`. */
   unreliable: { version: t.u48, ...ENCRYPTED },
@@ -79,6 +79,7 @@ export interface Origin {
 
 export interface RoomFrame {
   readonly header: Header
+  readonly size: number
   /** Resolves to false, unless the origin's connection key has signed the frame. */
   verify(verify: Verify): Promise<boolean>
   decrypt(cipher: AeadKey): Promise<Uint8Array | undefined>
@@ -114,6 +115,7 @@ export function readFrame(origin: Origin, bytes: Uint8Array): RoomFrame | undefi
 
   return {
     header,
+    size: bytes.length,
     verify: (verify) =>
       verify(CONTEXTS.roomFrame, concat([context, ciphertext]), bytes.subarray(signed.length)),
     decrypt: async (cipher) =>

@@ -5,10 +5,10 @@
 // to us alone need no order among themselves, because their link keeps it.
 //
 // If something stays away, we ask the sender, which repeats it or says that it is gone. Only when
-// the sender has left do we give up by ourselves.
+// the sender has left, or too much is waiting, do we give up by ourselves.
 
 import type { Priority } from '../../core/base/containers/priority-queue.ts'
-import { MIB } from '../../core/base/units.ts'
+import type { Backlog } from '../../core/link/backlog.ts'
 import type { Mark } from '../../core/wire/client-frames.ts'
 import type { BodyOf, Place, Position } from './frames.ts'
 import { DEPARTED_TICKS } from './limits.ts'
@@ -17,11 +17,11 @@ import { DEPARTED_TICKS } from './limits.ts'
 const ASK_TICKS = 4
 const ASK_TICKS_MAX = 64
 
-/** With more than this waiting, we give up on what it waits for. The largest message fits. */
-export const HELD_BYTES_MAX = 24 * MIB
-const HELD_OVERHEAD_BYTES = 256
+/** What each waiting message counts towards the backlog, besides its own bytes. */
+const HELD_OVERHEAD_BYTES = 1_024
 
 export interface InboxHost<Message> {
+  readonly backlog: Backlog
   deliver(message: Message): void
   /** A `repeat` has been delivered before. An `overtaken` message would now break the order. */
   discard(message: Message, reason: 'repeat' | 'overtaken'): void
@@ -39,11 +39,17 @@ interface HeldBroadcast<Message> {
   readonly bytes: number
 }
 
+interface HeldDirected<Message> {
+  readonly position: Position
+  readonly message: Message
+  readonly bytes: number
+}
+
 /** The messages of one priority. */
 interface Sequence<Message> {
   /** Ordered by number. */
   readonly broadcasts: HeldBroadcast<Message>[]
-  readonly directed: { readonly position: Position; readonly message: Message }[]
+  readonly directed: HeldDirected<Message>[]
   /** The numbers of the last ones that were delivered. */
   lastBroadcast: number
   lastDirected: number
@@ -108,16 +114,14 @@ export class Inbox<Message> {
     this.lastAdded = Math.max(this.lastAdded, number)
     this.#heldBytes += bytes
     this.#drain()
-
-    if (this.#heldBytes > HELD_BYTES_MAX) {
-      this.giveUp()
-    }
   }
 
-  /** The link's window limits how many of these can wait. */
-  addDirected(position: Position, message: Message): void {
+  addDirected(position: Position, message: Message, size: number): void {
+    const bytes = size + HELD_OVERHEAD_BYTES
+
     this.alias = position.alias
-    this.#sequenceOf(position.priority).directed.push({ position, message })
+    this.#sequenceOf(position.priority).directed.push({ position, message, bytes })
+    this.#heldBytes += bytes
     this.#drain()
   }
 
@@ -128,7 +132,7 @@ export class Inbox<Message> {
   }
 
   /** Stops waiting for everything that is missing, and delivers the rest. */
-  giveUp(): void {
+  readonly giveUp = (): void => {
     for (const { broadcasts, directed } of this.#sequences.values()) {
       for (const { number, after, fence } of broadcasts) {
         this.#openFence = Math.max(this.#openFence, fence)
@@ -145,6 +149,9 @@ export class Inbox<Message> {
 
   /** Discards whatever is waiting. */
   clear(): void {
+    this.#heldBytes = 0
+    this.#host.backlog.set(this.giveUp, 0)
+
     for (const { broadcasts, directed } of this.#sequences.values()) {
       for (const { message } of [...broadcasts.splice(0), ...directed.splice(0)]) {
         if (message !== undefined) {
@@ -258,6 +265,8 @@ export class Inbox<Message> {
     } finally {
       this.#isDraining = false
     }
+
+    this.#host.backlog.set(this.giveUp, this.#heldBytes)
   }
 
   /** Returns false if it is nobody's turn. */
@@ -272,6 +281,7 @@ export class Inbox<Message> {
       if (precedesBroadcast && this.has(position.after)) {
         sequence.directed.shift()
         sequence.lastDirected = position.number
+        this.#heldBytes -= directed.bytes
 
         // Its call has failed, or the later broadcast would have had a fence.
         if (position.after < sequence.lastBroadcast) {

@@ -4,15 +4,19 @@
 // goes over the links that do not depend on the edge. It also goes to the edge's log, unless all
 // members are direct and acknowledge it within a second. In a large room it goes only to the log.
 //
-// A *private* broadcast is too large for the log, or must not reach a member that we have blocked.
-// It goes over every link, and the log gets only a notice of it.
+// An *oversized* broadcast is too large for the log. It goes over every link, and the log gets only
+// a notice of it.
+//
+// While we reach neither the edge nor a member, our roster is out of date. A broadcast then waits
+// as a *draft*, which has its place in the order, but no audience and no key yet.
 //
 // Invariants
 // 1. A broadcast's call resolves only when invariant 2 no longer depends on us: when the log or all
 //    members have it, or one member has it and the log has its notice. While we have lost the edge,
 //    one member is enough.
-// 2. Every member that we knew when it was sent gets the broadcast, or learns that it exists.
-// 3. A member gets no broadcast from us that was sent before we saw it join.
+// 2. Every member that we knew when it left gets the broadcast, or learns that it exists. If we had
+//    lost the edge, its mark also includes every member that had joined before the call.
+// 3. Our link to a member carries no broadcast that left before we saw it join.
 
 import { type Priority, PriorityQueue } from '../../core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../core/base/errors.ts'
@@ -47,6 +51,9 @@ const SUBMITTED_BYTES_MAX = 128 * KIB
 const KEPT_BYTES_MAX = MIB
 const KEPT_OVERHEAD_BYTES = 512
 
+/** A member that asks for a broadcast more often than this is told that it is gone. */
+const REPEATS_MAX = 2
+
 /** After these errors, a member certainly does not have the message. */
 const REFUSALS = ['declined', 'not-allowed', 'queue-full']
 
@@ -57,6 +64,9 @@ export interface SendOptions {
 }
 
 export interface OutboxHost<Member> {
+  /** `seenAtMs` is the latest change of the roster that we know, by the edge's clock. */
+  readonly roster: { readonly seenAtMs: number; readonly isSmall: boolean }
+  edgeTimeMs(): number
   /** A `broadcast` has a plaintext, and is sealed with the key for those who are members now. */
   seal(
     kind: 'broadcast' | 'cancelled' | 'notice',
@@ -65,6 +75,8 @@ export interface OutboxHost<Member> {
   ): Promise<Uint8Array>
   /** Returns the way of the member's link, if that does not lead through the edge of this room. */
   findOwnWay(member: Member): PathName | undefined
+  /** True if the member's link has a carrier that seems to work. */
+  hasCarrier(member: Member): boolean
   /** Sends the frame over the member's link. One that it has asked for must overtake the others. */
   sendFrame(member: Member, frame: Uint8Array, how: SendOptions | 'asked'): Promise<PathName>
   append(mark: Mark, frame: Uint8Array): void
@@ -76,8 +88,7 @@ export interface OutboxHost<Member> {
 interface Recipient<Member> {
   readonly member: Member
   /** The number of our first broadcast that is meant for it. */
-  firstNumber: number
-  isBlocked: boolean
+  readonly firstNumber: number
   readonly alias: number
   knowsAlias: boolean
   /**
@@ -86,13 +97,27 @@ interface Recipient<Member> {
   lateNumber: number
   /** The numbers of our messages to it alone that have no outcome yet. */
   readonly unsettled: Map<Priority, number[]>
+  /** How often we have repeated each broadcast at its request. */
+  readonly repeats: WeakMap<Broadcast<Member>, number>
+}
+
+interface Draft {
+  readonly number: number
+  /** The number of the previous broadcast of the same priority, or 0. */
+  readonly after: number
+  readonly options: SendOptions
+  readonly call: PromiseWithResolvers<PathName>
+  /** The edge's time of the call if we had lost the edge by then, and otherwise 0. */
+  readonly offlineAtMs: number
+  /** Undefined once it is cancelled. */
+  body: Uint8Array | undefined
 }
 
 interface Broadcast<Member> {
   readonly place: Place
   readonly priority: Priority
   readonly options: SendOptions
-  readonly isPrivate: boolean
+  readonly isOversized: boolean
   readonly call: PromiseWithResolvers<PathName>
   /** Those who must acknowledge it, unless the log takes it. */
   readonly waitsFor: Set<Recipient<Member>>
@@ -117,7 +142,9 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   #isOnline = false
   #isClosing = false
 
+  /** That of the last broadcast before the drafts. */
   #mark: Mark = { number: 0, seenAtMs: 0 }
+  readonly #drafts = new Set<Draft>()
   readonly #lastOfPriority = new Map<Priority, number>()
   #lastDirected = 0
 
@@ -139,26 +166,20 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   get isIdle(): boolean {
-    return this.#pending.size === 0
+    return this.#drafts.size + this.#pending.size === 0
   }
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  /** Adds a member, or changes whether it is blocked. */
-  setMember(member: Member, isBlocked: boolean): void {
-    if (this.#recipients.get(member)?.isBlocked === isBlocked) {
-      return
-    }
-
-    this.removeMember(member)
+  addMember(member: Member): void {
     this.#recipients.set(member, {
       member,
-      isBlocked,
       firstNumber: this.#mark.number + 1,
       alias: Math.floor(this.#host.random() * 2 ** 48),
       knowsAlias: false,
       lateNumber: 0,
       unsettled: new Map(),
+      repeats: new WeakMap(),
     })
   }
 
@@ -184,6 +205,8 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
   /** Call this when the way to a member has changed. */
   reroute(): void {
+    this.#releaseDrafts()
+
     for (const broadcast of this.#pending.values()) {
       this.#route(broadcast)
     }
@@ -221,6 +244,11 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   close(error: WaypostError): void {
+    // The drafts have taken their numbers, of which later messages must be able to tell.
+    for (const draft of this.#drafts) {
+      this.#cancel(draft)
+    }
+
     for (const broadcast of this.#pending.values()) {
       this.#drop(broadcast, error)
     }
@@ -270,18 +298,14 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     return sending
   }
 
-  /**
-   * `seenAtMs` is the latest change of the roster that we know. `cancel` takes the message back if
-   * it has not left yet, and does not settle `sending`.
-   */
+  /** `cancel` takes the message back if it has not left yet, and does not settle `sending`. */
   broadcast(
     message: Uint8Array,
     options: SendOptions,
-    { seenAtMs, isSmall }: { readonly seenAtMs: number; readonly isSmall: boolean },
   ): { readonly sending: Promise<PathName>; cancel?(): void } {
-    const audience = [...this.#recipients.values()].filter(({ isBlocked }) => !isBlocked)
+    const recipients = [...this.#recipients.values()]
 
-    if (audience.length === 0 && this.#isOnline) {
+    if (recipients.length === 0 && this.#isOnline) {
       return { sending: Promise.resolve('relay') }
     }
 
@@ -291,42 +315,71 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     }
 
     const { priority } = options
-    const mark = { number: this.#mark.number + 1, seenAtMs }
-    const after = this.#lastOfPriority.get(priority) ?? 0
-    const place = { mark, previousSeenAtMs: this.#mark.seenAtMs, priority, after }
-    this.#mark = mark
-    this.#lastOfPriority.set(priority, mark.number)
-
-    const fences = audience.flatMap(({ member, alias, knowsAlias, unsettled }) => {
+    const fences = recipients.flatMap(({ member, alias, knowsAlias, unsettled }) => {
       const number = unsettled.get(priority)?.at(-1)
       return number ? [{ tag: knowsAlias ? alias : publicTag(member.session), number }] : []
     })
 
-    const body = t.encode(BROADCAST_BODY, { fences, message })
-    const isTooLarge = body.length + FRAME_OVERHEAD_BYTES > APPEND_BYTES_MAX
-    const hasBlocked = audience.length < this.#recipients.size
-    const isPrivate = isTooLarge || hasBlocked
-
-    const waitsFor = new Set(isSmall || isPrivate ? audience : [])
-    const broadcast: Broadcast<Member> = {
-      place,
-      priority,
+    const draft: Draft = {
+      number: this.#mark.number + this.#drafts.size + 1,
+      after: this.#lastOfPriority.get(priority) ?? 0,
       options,
-      isPrivate,
       call: Promise.withResolvers(),
-      waitsFor,
-      sendingTo: new Set(),
-      log: isPrivate || waitsFor.size === 0 ? 'needed' : 'unneeded',
-      ticks: 0,
+      offlineAtMs: this.#isOnline ? 0 : Math.floor(this.#host.edgeTimeMs()),
+      body: t.encode(BROADCAST_BODY, { fences, message }),
     }
 
     const onSettled = () => this.#openCalls--
-    broadcast.call.promise.then(onSettled, onSettled)
+    draft.call.promise.then(onSettled, onSettled)
     this.#openCalls++
 
-    this.#pending.set(mark.number, broadcast)
+    this.#lastOfPriority.set(priority, draft.number)
+    this.#drafts.add(draft)
+    this.#releaseDrafts()
+    return { sending: draft.call.promise, cancel: () => this.#cancel(draft) }
+  }
+
+  /** Starts the drafts that can leave, in their order. A cancelled one needs no audience. */
+  #releaseDrafts(): void {
+    const canLeave = this.#isOnline || [...this.#recipients.keys()].some(this.#host.hasCarrier)
+
+    for (const draft of this.#drafts) {
+      if (!canLeave && draft.body !== undefined) {
+        return
+      }
+
+      this.#drafts.delete(draft)
+      this.#start(draft)
+    }
+  }
+
+  /** Makes a draft a broadcast to those who are members now. */
+  #start({ number, after, options, call, offlineAtMs, body }: Draft): void {
+    const { roster } = this.#host
+    const { priority } = options
+
+    // Without the edge we hear of no joins. So the mark includes whoever has joined before the
+    // call, and a member that cannot get the key then knows that it has missed something.
+    const previousSeenAtMs = this.#mark.seenAtMs
+    const seenAtMs = Math.max(roster.seenAtMs, previousSeenAtMs, body ? offlineAtMs : 0)
+    this.#mark = { number, seenAtMs }
+
+    const isOversized = (body?.length ?? 0) + FRAME_OVERHEAD_BYTES > APPEND_BYTES_MAX
+    const waitsFor = new Set(roster.isSmall || isOversized ? this.#recipients.values() : [])
+    const broadcast: Broadcast<Member> = {
+      place: { mark: this.#mark, previousSeenAtMs, priority, after },
+      priority,
+      options,
+      isOversized,
+      call,
+      waitsFor,
+      sendingTo: new Set(),
+      log: isOversized || waitsFor.size === 0 ? 'needed' : 'unneeded',
+      ticks: 0,
+    }
+
+    this.#pending.set(number, broadcast)
     this.#seal(broadcast, body)
-    return { sending: broadcast.call.promise, cancel: () => this.#cancel(broadcast) }
   }
 
   /** Repeats what a member asks for, and returns the answer about whatever we no longer have. */
@@ -336,10 +389,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       return undefined
     }
 
-    // A blocked member is told that none of them was meant for it.
-    const { isBlocked, firstNumber, unsettled } = recipient
+    const { firstNumber, unsettled, repeats } = recipient
+    const mayStillArrive = (broadcast: Broadcast<Member>) =>
+      broadcast.sendingTo.has(recipient) || (repeats.get(broadcast) ?? 0) < REPEATS_MAX
+
     const available = [...this.#kept.values(), ...this.#pending.values()]
-      .filter(({ place: { mark } }) => !isBlocked && mark.number >= Math.max(from, firstNumber))
+      .filter(({ place }) => place.mark.number >= Math.max(from, firstNumber))
+      .filter(mayStillArrive)
       .sort((one, other) => one.place.mark.number - other.place.mark.number)
 
     for (const broadcast of available) {
@@ -350,16 +406,16 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     const oldest = available[0]?.place
     const number = Math.min(until, oldest ? oldest.mark.number - 1 : this.#mark.number)
-    const seenAtMs = isBlocked ? 0 : (oldest?.previousSeenAtMs ?? this.#mark.seenAtMs)
+    const seenAtMs = oldest?.previousSeenAtMs ?? this.#mark.seenAtMs
     const isFenceNeeded = [...unsettled.values()].some(([first]) => first && first <= fence)
 
     return { kind: 'gone', mark: { number, seenAtMs }, fence: isFenceNeeded ? 0 : fence }
   }
 
-  #seal(broadcast: Broadcast<Member>, body: Uint8Array): void {
-    const { place, isPrivate } = broadcast
-    const frame = this.#host.seal('broadcast', place, body)
-    const logFrame = isPrivate ? this.#host.seal('notice', place) : frame
+  #seal(broadcast: Broadcast<Member>, body: Uint8Array | undefined): void {
+    const { place, isOversized } = broadcast
+    const frame = this.#host.seal(body ? 'broadcast' : 'cancelled', place, body)
+    const logFrame = isOversized ? this.#host.seal('notice', place) : frame
 
     this.#sealed = Promise.all([frame, logFrame, this.#sealed]).then(
       ([sealed, sealedForLog]) => {
@@ -374,7 +430,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   /** Its number has been taken, so the members get an empty frame in its place. */
-  #cancel(broadcast: Broadcast<Member>): void {
+  #cancel(draft: Draft): void {
+    const broadcast = this.#pending.get(draft.number)
+    if (broadcast === undefined) {
+      draft.body = undefined
+      return this.#releaseDrafts()
+    }
+
     const replace = (frame: Uint8Array) => {
       if (!broadcast.hasLeft) {
         broadcast.frame = frame
@@ -389,7 +451,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
   /** Hands a sealed broadcast to the ways that it needs now, and has not taken yet. */
   #route(broadcast: Broadcast<Member>): void {
-    const { place, frame, waitsFor, isPrivate } = broadcast
+    const { place, frame, waitsFor, isOversized } = broadcast
     if (frame === undefined || !this.#pending.has(place.mark.number)) {
       return
     }
@@ -404,7 +466,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       const way = this.#host.findOwnWay(recipient.member)
       needsLog ||= way !== 'direct' || this.#isClosing || recipient.lateNumber > 0
 
-      if (isPrivate || way !== undefined) {
+      if (isOversized || way !== undefined) {
         this.#sendTo(broadcast, recipient, broadcast.options)
       }
     }
@@ -425,6 +487,10 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     broadcast.hasLeft = true
     sendingTo.add(recipient)
+
+    if (how === 'asked') {
+      recipient.repeats.set(broadcast, (recipient.repeats.get(broadcast) ?? 0) + 1)
+    }
 
     this.#host.sendFrame(recipient.member, frame, how).then(
       (via) => {
@@ -486,8 +552,8 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   #finishIfDone(broadcast: Broadcast<Member>): void {
-    const { place, log, isPrivate, waitsFor, call, failure, frame, via } = broadcast
-    const isInLog = log === 'confirmed' && !isPrivate
+    const { place, log, isOversized, waitsFor, call, failure, frame, via } = broadcast
+    const isInLog = log === 'confirmed' && !isOversized
     const isAnswered = waitsFor.size === 0 && (log === 'confirmed' || log === 'unneeded')
 
     if (via !== undefined && (isAnswered || log === 'confirmed' || !this.#isOnline)) {

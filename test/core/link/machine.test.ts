@@ -9,6 +9,7 @@ import {
   FRAGMENT_BYTES_MAX,
   LINK_OVERHEAD_BYTES,
   LINK_WINDOW_BYTES,
+  LINK_WINDOW_FRAGMENTS,
   MAIN_CONNECTION,
   WRAPPED_MESSAGE_BYTES_MAX,
 } from '../../../protocol/core/link/limits.ts'
@@ -392,7 +393,7 @@ it('keeps no view of a packet, which would hold all of it in memory', () => {
   expect(pair.deliveries.map(({ data }) => [...data])).toEqual([[0, 1], [2], [3]])
 })
 
-it('reports more rejections than fit into one acknowledgement', () => {
+it('sends no more messages at a time than one acknowledgement can reject', () => {
   const pair = new Pair()
   pair.decide = () => {}
 
@@ -401,6 +402,9 @@ it('reports more rejections than fit into one acknowledgement', () => {
   }
 
   pair.after(100)
+  expect(pair.deliveries).toHaveLength(1_000)
+
+  pair.decide = (delivery) => pair.rejects(delivery)
   for (const delivery of pair.deliveries.toReversed()) {
     pair.rejects(delivery)
   }
@@ -470,7 +474,7 @@ describe('a hostile endpoint', () => {
   it('cannot make us keep more empty fragments than a window has, counted from its highest base', () => {
     const pair = new Pair()
     const base = 10
-    const end = base + LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES
+    const end = base + LINK_WINDOW_FRAGMENTS
 
     pair.forge({ kind: 'probe', lane: 'messages', base, token: 1 })
     pair.forge({ ...fragment(end - 1, 'only'), data: NO_BYTES })

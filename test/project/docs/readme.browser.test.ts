@@ -87,7 +87,7 @@ it.each(['peerjs', 'trystero', 'partykit'] as const)(
 )
 
 it("the messages guide's example answers a request", async () => {
-  const [answering = ''] = SAMPLES.request.split('console.log')
+  const [answering = ''] = SAMPLES.request.split("room.on('join'")
   await runToEnd(joining('sums') + answering)
 
   await expectStatedOutput(SAMPLES.request, await runToEnd(joining('sums') + SAMPLES.request))

@@ -55,6 +55,8 @@ export interface Message extends MessagePlan {
   readonly audience: readonly Membership[]
   /** True if the room was connected and had no other peers when the call began or resolved. */
   wasRoomEmpty: boolean
+  /** True if the sender's room was offline when the call began. */
+  readonly wasOffline: boolean
   readonly receivers: Set<Client>
   readonly call: Call
 }
@@ -274,6 +276,7 @@ export class Membership {
       from: this,
       audience,
       wasRoomEmpty: false,
+      wasOffline: this.room?.state === 'offline',
       receivers: new Set(),
       call,
     }

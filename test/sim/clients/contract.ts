@@ -564,6 +564,20 @@ export class Contract implements Observer {
       return true
     }
 
+    // A sender that has lost the edge cannot give its key to a member that has joined unseen.
+    const wasLeftOut = this.messages.some(
+      ({ from, to, wasOffline, audience, call }) =>
+        from.client === sender &&
+        from.name === membership.name &&
+        !to &&
+        wasOffline &&
+        membership.startedAtMs <= call.settledAtMs &&
+        !audience.includes(membership),
+    )
+    if (wasLeftOut) {
+      return true
+    }
+
     // A sender that leaves can take with it a key, or a message that only its links could carry.
     const hasLeft = (client: Client) =>
       client.memberships.some(({ endedAtMs }) => endedAtMs !== NEVER)
