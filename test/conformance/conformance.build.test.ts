@@ -225,12 +225,6 @@ for (const { platform, partner } of PAIRS) {
       )
     })
 
-    it('waypost/experimental/games runs the moves of both players', async () => {
-      await meet(unique('room'), { password: 'the password of the game' })
-      const totals = await both((peer) => peer.addInGame(1))
-      expect(totals.sort()).toEqual([1, 2])
-    })
-
     it('waypost/experimental/mail-history lists both sides of a conversation', async () => {
       await both(hasMailbox)
       await both((peer) => peer.openHistory())

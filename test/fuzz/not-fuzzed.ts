@@ -21,7 +21,6 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/link/crypto/pair-keys.ts',
     'protocol/core/link/machine.ts',
     'protocol/experimental/dag/crypto/wire.ts#decodeValue',
-    'protocol/features/documents/host-writes.ts',
     'protocol/mail/crypto/decryption.ts',
     'protocol/mail/crypto/layout.ts',
     'protocol/mail/frames.ts#tryDecodeHello',

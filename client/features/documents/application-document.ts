@@ -92,7 +92,7 @@ export function preload<Code>(download: () => Promise<Code>): () => Promise<Code
   return load
 }
 
-// Without the annotation, a Worker that imports only `hostMap` would contain the whole client.
+// Without the annotation, a Worker that imports only `fields` would contain the whole client.
 const loadEngine = /* @__PURE__ */ preload(() => import('./open-documents.ts'))
 
 /**

@@ -32,15 +32,12 @@ export type {
   DocumentOptions,
   DocumentVersion,
   FieldsOptions,
-  HostMap,
-  HostMapChange,
   ListedDocument,
   ListListener,
   ListOptions,
   PrivateDocument,
   PrivateDocumentEvents,
   PrivateDocumentOptions,
-  ReadonlyHostMap,
   ReadyDocument,
   Role,
   RoomDocument,
@@ -49,7 +46,6 @@ export type {
 } from './api.ts'
 export { getAwareness } from './peers/awareness.ts'
 export { fields } from './views/fields.ts'
-export { hostMap } from './views/host-map.ts'
 
 const loadList = () => withDownloadTimeout(loadCode(() => import('./list/document-list.ts')))
 

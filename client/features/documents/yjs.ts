@@ -9,7 +9,7 @@ import * as Y from 'yjs'
 import { firstIndex } from '../../../protocol/core/base/containers/collections.ts'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 
-export type { Array as YArray, Map as YMap, RelativePosition, Text as YText } from 'yjs'
+export type { Map as YMap, RelativePosition, Text as YText } from 'yjs'
 export {
   applyUpdate as applyAsEdit,
   createAbsolutePositionFromRelativePosition,

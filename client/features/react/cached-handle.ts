@@ -24,7 +24,7 @@ const WAKE_UP_MS = 2_000
  */
 const REMEMBER_ERROR_MS = 500
 
-/** Most of what the hooks open are full handles. Games and mail histories are not. */
+/** Most of what the hooks open are full handles. Mail histories are not. */
 export type Opened = Pick<Handle, 'close'> & Partial<Pick<Handle, 'state' | 'error'>>
 
 export interface HandleRequest<Value extends Opened> {

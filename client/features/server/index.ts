@@ -14,7 +14,6 @@ export type { DocumentChange } from '../../../protocol/features/documents/crypto
 export { type Access, createIdentitySecret, createToken } from '../../create-token.ts'
 export type { ListedAttachment } from './attachment-calls.ts'
 export type { BackendSendOptions, BackendVersionOptions, OnlineUser } from './member-calls.ts'
-export { readHostMap } from './read-host-map.ts'
 export type { BackendOptions, LoginAccess }
 
 /** Your server's access to its edge. */

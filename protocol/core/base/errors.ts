@@ -51,7 +51,6 @@ type FeatureCode =
   | 'not-found'
   | 'not-uploaded'
   | 'unsent-work'
-  | 'host-changed'
   | 'unverified'
 
 /** Codes for problems with an identity or a user. These errors bring their own hints too. */

@@ -14,7 +14,6 @@ import {
 } from '../../../client/experimental/agreement.ts'
 import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/experimental/dag/index.ts'
-import { joinGame } from '../../../client/experimental/games/index.ts'
 import {
   type MailHistory,
   openMailHistory,
@@ -135,15 +134,6 @@ export const actions = {
   write: (key: string, value: string) => void notes.doc.getMap('notes').set(key, value),
   read: () => notes.doc.getMap('notes').toJSON(),
   saved: () => notes.saved,
-
-  /** Resolves to the game's total after this move. */
-  async addInGame(points: number) {
-    const game = await joinGame(room, {
-      initial: () => ({ total: 0 }),
-      moves: { add: (state, amount: number) => (state.total += amount) },
-    })
-    return game.move('add', points)
-  },
 
   async openHistory() {
     history = await openMailHistory(waypost, 'kept')

@@ -13,8 +13,6 @@ import {
   useState,
 } from 'react'
 import { createRoot, hydrateRoot, type Root } from 'react-dom/client'
-import { useGame } from '../../../client/experimental/react-hooks/index.ts'
-import { hostMap } from '../../../client/features/documents/index.ts'
 import {
   useChannel,
   useContent,
@@ -138,48 +136,6 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
   }
 
   render(withClient(edge, h(Protected)))
-}
-
-/** Mounts a game whose players add to a total. */
-export function mountGame({ edge, room }: AppOptions): void {
-  function Counter() {
-    const joined = useRoom(room, { password: 'secret' })
-    const game = useGame(joined, {
-      seats: 2,
-      initial: () => ({ total: 0 }),
-      moves: { add: (state, amount: number) => (state.total += amount) },
-    })
-
-    const text = `seat ${game?.seat}, total ${game?.state.total}`
-    return h('button', { id: 'add', type: 'button', onClick: () => game?.move('add', 2) }, text)
-  }
-
-  render(withClient(edge, h(Counter)))
-}
-
-/** Mounts a game that publishes in a lobby. Each click makes a move, and opens another lobby. */
-export function mountPublishingGame({ edge, room }: AppOptions): void {
-  const secret = { password: 'secret' }
-
-  function Counter() {
-    const [total, setTotal] = useState<number>()
-    const joined = useRoom(room, secret)
-    const lobbyName = total === undefined ? undefined : `${room}-lobby-${total}`
-    const lobby = useDocument(useRoom(lobbyName, secret), { suspend: false })
-    const game = useGame(joined, {
-      seats: 1,
-      initial: () => ({ total: 0 }),
-      moves: { add: (state) => ++state.total },
-      publish: { document: lobby, name: 'totals', select: (state) => state.total },
-    })
-
-    const published = useContent(lobby, (doc) => hostMap(doc, 'totals').get(room))
-    const onClick = async () => setTotal(await game?.move('add'))
-    const text = `seat ${game?.seat}, lobby ${total}, published ${published}`
-    return h('button', { id: 'add', type: 'button', onClick }, text)
-  }
-
-  render(withClient(edge, h(Counter)))
 }
 
 export function unmount(): void {

@@ -165,31 +165,6 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
-  it('play a game, and show its state and their seats', async () => {
-    const options = { edge: edge.url, room: newRoom(), name: '' }
-    const [ada, bob] = [await openPage(), await openPage()]
-    for (const [seat, page] of [ada, bob].entries()) {
-      await page.evaluate((options) => app.mountGame(options), options)
-      await shows(page, 'add', `seat ${seat}, total 0`)
-    }
-
-    await bob.click('#add')
-    await shows(ada, 'add', 'seat 0, total 2')
-    await shows(bob, 'add', 'seat 1, total 2')
-  })
-
-  it('publish a game in a document that opens later, and in its replacement', async () => {
-    const page = await openPage()
-    const options = { edge: edge.url, room: newRoom(), name: '' }
-    await page.evaluate((options) => app.mountPublishingGame(options), options)
-    await shows(page, 'add', 'seat 0, lobby undefined, published undefined')
-
-    for (const total of [1, 2]) {
-      await page.click('#add')
-      await shows(page, 'add', `seat 0, lobby ${total}, published ${total}`)
-    }
-  })
-
   it("match the server's HTML, even if they hydrate after the room has been joined", async () => {
     const page = await openPage()
     const options = { edge: edge.url, room: newRoom(), name: '' }

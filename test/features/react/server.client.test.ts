@@ -5,7 +5,6 @@ import { renderToReadableStream, renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import {
   useAgreement,
-  useGame,
   useMailHistory,
 } from '../../../client/experimental/react-hooks/index.ts'
 import * as hooks from '../../../client/react.ts'
@@ -21,7 +20,6 @@ function Lobby() {
     useAgreement(waypost),
     hooks.useTopic('news'),
     useMailHistory('dm'),
-    useGame(room, { initial: () => ({}), moves: {} }),
     hooks.useDocuments()[0],
     hooks.useDevices()[0],
     hooks.useContent(notes, (doc) => doc.toJSON()),

@@ -11,8 +11,8 @@ import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { IDENTITY_SECRET, newUser, openUser } from '../../support/clients/users.ts'
 import { ServedEdge } from '../../support/servers/served-edge.ts'
 
-const FUNCTIONS = `import { hostMap } from 'waypost/documents'
-import { createBackend, readHostMap } from 'waypost/server'
+const FUNCTIONS = `import { fields } from 'waypost/documents'
+import { createBackend } from 'waypost/server'
 export default {
   async fetch(request, env) {
     const userId = new URL(request.url).searchParams.get('user')
@@ -23,11 +23,10 @@ export default {
     await backend.editDocument(userId, (doc) => doc.getArray('cards').push(['Fix it']))
     const cards = (await backend.readDocument(userId)).getArray('cards')
 
-    const match = { name: 'match', now: Date.now, host: { isSelf: true, term: 1 } }
-    await backend.editDocument(userId, (doc) => hostMap(doc, 'results', match).set('final', 'ada'))
-    const wins = [...readHostMap(await backend.readDocument(userId), 'results').values()]
+    await backend.editDocument(userId, (doc) => fields(doc, 'results').set('final', 'ada'))
+    const winner = fields(await backend.readDocument(userId), 'results').get('final')
 
-    return Response.json({ cards, wins, online: await backend.online(userId) })
+    return Response.json({ cards, winner, online: await backend.online(userId) })
   },
 }`
 
@@ -44,7 +43,7 @@ async function expectWorkingBot(origin: string): Promise<void> {
   expect(await (await fetch(origin)).text()).toContain('Hello')
   const response = await fetch(`${origin}/api/bot?user=${bob}`)
   expect(await response.text()).toBe(
-    JSON.stringify({ cards: ['Fix it'], wins: ['ada'], online: [] }),
+    JSON.stringify({ cards: ['Fix it'], winner: 'ada', online: [] }),
   )
 
   const senders: unknown[] = []

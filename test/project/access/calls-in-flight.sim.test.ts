@@ -108,22 +108,6 @@ it("rejects a topic's unconfirmed message with `closed`, and a later one with th
   expect(await errorCode(eve.run(send))).toBe('not-allowed')
 })
 
-it('rejects an unanswered move with `closed`', async () => {
-  const rules = { initial: () => ({}), moves: { pass: () => {} } }
-  const joinGame = async (tab: Tab) => {
-    const vault = await joinVault(tab)
-    return tab.run(() => team.sdk.joinGame(vault, rules))
-  }
-
-  await joinGame(ada)
-  const game = await joinGame(eve)
-  const move = () => game.move('pass', undefined, PATIENT)
-  ada.device.suspend()
-
-  expect(await errorOf(move, signOut)).toMatchObject(CLOSED_BY_SIGN_OUT)
-  expect(await errorCode(eve.run(move))).toBe('signed-out')
-})
-
 it("rejects a document's pending call with the failure itself", async () => {
   const notes = await eve.run(
     (waypost) => team.sdk.openDocument(waypost.room('vault', { password: 'secret' })).ready,

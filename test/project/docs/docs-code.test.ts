@@ -207,7 +207,7 @@ it('type-checks every code example in the documentation against the client', () 
   expect(problemsApart(withFilesAssembled(blocks), [KNOWN])).toEqual([])
 })
 
-it('type-checks the games guide in strict mode, because its types are all inferred', () => {
+it('type-checks the games guide in strict mode', () => {
   expect(problemsIn(codeOf('docs/guides/games.md'), [KNOWN], { strict: true })).toEqual([])
 })
 

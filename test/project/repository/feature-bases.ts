@@ -13,7 +13,6 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   /** `waypost doctor` stores a mail, a document and a DHT record. */
   doctor: ['dht', 'documents', 'mail'],
   documents: ['attachments', 'connections', 'users'],
-  games: ['documents'],
   mail: ['users'],
   'mail-history': ['documents', 'mail'],
   media: ['connections'],
@@ -24,7 +23,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
   react: ['attachments', 'documents', 'topics', 'users'],
-  'react-hooks': ['agreement', 'games', 'mail', 'mail-history', 'react'],
+  'react-hooks': ['agreement', 'mail', 'mail-history', 'react'],
   server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }

@@ -10,7 +10,6 @@ import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/c
 import { checkChoice, checkOptions, Listeners } from '../../../core/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from '../api.ts'
 import type { Doc, YMap } from '../yjs.ts'
-import { checkViewArguments } from './view-arguments.ts'
 
 /**
  * Versions with a timestamp further in the future than this do not advance this device's logical
@@ -51,7 +50,15 @@ export function fields<T>(
   name: string,
   options: FieldsOptions<T> = {},
 ): SharedFields<T> {
-  const doc = checkViewArguments('fields', document, name)
+  const doc = (document as Partial<SharedDocument> | undefined)?.doc ?? (document as Doc)
+  if (typeof doc?.getMap !== 'function') {
+    throw new TypeError('fields: the first argument must be a Y.Doc or an open document')
+  }
+
+  if (typeof name !== 'string') {
+    throw new TypeError("fields: the second argument must be a name, such as 'state'")
+  }
+
   checkOptions('fields', options, ['conflict'])
 
   const { conflict = 'newest' } = options

@@ -21,7 +21,6 @@ export {
   dismissDocument,
   fields,
   getAwareness,
-  hostMap,
   listDocuments,
   openDocument,
   openPrivateDocument,
