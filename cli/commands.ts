@@ -173,7 +173,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
       network: { help: 'Restore only this network', value: '<name>' },
       only: {
-        help: 'Restore only this store, such as MAILBOXES, users or y-websocket',
+        help: 'Restore only this store, such as MAILBOXES or users',
         value: '<store>',
       },
     },

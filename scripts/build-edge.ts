@@ -122,7 +122,7 @@ export async function buildEdge(): Promise<void> {
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
 
   for (const { path, text } of outputFiles) {
-    add(relative(folder, path), withPrivateYjs(text))
+    add(relative(folder, path), text)
   }
 
   // The feature `server` can be deleted like any other.

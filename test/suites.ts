@@ -45,7 +45,6 @@ const SLOW = [
   'streams/schedules',
   'topics/{losses.sim,topics.sim,unreliable-traffic}',
   'users/verification.sim',
-  'y-websocket/memory',
 
   // Rooms and links.
   '{broadcasts.sim,host.sim,send-queue,server/invariants}',

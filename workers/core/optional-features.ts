@@ -32,7 +32,6 @@ export const OPTIONAL_FEATURES: Readonly<Record<string, OptionalFeature>> = {
   private: { paths: /^\/(v1|network)\/private(\/|$)/ },
   tracker: { paths: /^\/compat\/tracker(\/|$)/, refusalStyle: 'close' },
   'y-webrtc': { paths: /^\/compat\/y-webrtc(\/|$)/, refusalStyle: 'status' },
-  'y-websocket': { paths: /^\/compat\/y-websocket(\/|$)/, refusalStyle: 'close' },
 }
 
 const NAMES = Object.keys(OPTIONAL_FEATURES)

@@ -158,7 +158,7 @@ export function leaseRoute(socketRoute: SocketParameters, findObject: FindObject
 
 // ---- third-party clients ------------------------------------------------------------------------
 
-// The features that serve clients such as PeerJS and y-websocket are in workers/features/compat.
+// The features that serve clients such as PeerJS and y-webrtc are in workers/features/compat.
 
 export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
 

@@ -226,7 +226,7 @@ function presentsToken(request: Request): boolean {
 
 // ---- third-party clients ------------------------------------------------------------------------
 
-// Clients such as PeerJS and y-websocket have no key with which to prove a peer id. The blacklist
+// Clients such as PeerJS and y-webrtc have no key with which to prove a peer id. The blacklist
 // therefore identifies such a client by its user id, or by its address if it has no user id. They
 // also cannot renew their authorization, so on a closed edge their sockets get a fixed expiry time.
 

@@ -2,7 +2,6 @@
 // object's name says which server it runs. That server's code is loaded when the object starts, so
 // an isolate that has no such object never evaluates it.
 
-import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import {
   COMPAT_BINDING,
@@ -46,10 +45,6 @@ export class CompatObject extends SocketObject<SocketSettings> {
     return this.#server.webSocketMessage(socket, data)
   }
 
-  override alarm(): Promise<void> {
-    return this.#server.alarm()
-  }
-
   /** Calls a method of the server. This is how its shards reach each other. */
   run(method: string, args: readonly unknown[]): unknown {
     const implementation: unknown = Reflect.get(this.#server, method)
@@ -64,12 +59,9 @@ export class CompatObject extends SocketObject<SocketSettings> {
   probe(): void {}
 }
 
-/** Each alarm is billed, so that of a disabled server is postponed for this long. */
-const DISABLED_ALARM_MS = 7 * DAY_MS
-
 /**
  * Stands in for a server that has been disabled while another one keeps the class in use. It closes
- * leftover sockets, and keeps the data and the alarm for the day when it is enabled again.
+ * leftover sockets, and keeps the data for the day when it is enabled again.
  */
 class DisabledServer extends CompatServer {
   readonly sockets = new CompatSockets<unknown>(this.ctx, this.env, {
@@ -83,9 +75,5 @@ class DisabledServer extends CompatServer {
 
   webSocketMessage(socket: WebSocket): void {
     this.sockets.close(socket, 'edge-changed')
-  }
-
-  override alarm(): Promise<void> {
-    return this.ctx.storage.setAlarm(Date.now() + DISABLED_ALARM_MS)
   }
 }

@@ -27,8 +27,6 @@ export abstract class CompatServer<Settings extends SocketSettings = SocketSetti
   abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
 
   abstract webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): Promise<void> | void
-
-  async alarm(): Promise<void> {}
 }
 
 export interface ShardBindings {

@@ -1,4 +1,4 @@
-// Manages the sockets of third-party clients, such as PeerJS and y-websocket, for the objects in
+// Manages the sockets of third-party clients, such as PeerJS and y-webrtc, for the objects in
 // durable-objects/features/compat/. An object calls `acceptOrRefuse` for each new socket, and
 // `charge` or `readJson` for each incoming frame. It can keep its own *data* with each socket.
 //
@@ -14,7 +14,7 @@ import {
 } from '../../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { COPIES_RATE, FLOOD, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
+import { COPIES_RATE, FLOOD, OBJECT_UNREAD_BYTES_MAX, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
   CLOSE_CODE_BASE,
@@ -22,7 +22,7 @@ import {
   type RefusalCode,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from '../sockets/grant-checks.ts'
-import type { SocketStore, Tags } from '../sockets/socket-store.ts'
+import type { SocketStore } from '../sockets/socket-store.ts'
 import { type Closure, type SocketBans, type SocketSettings, Sockets } from '../sockets/sockets.ts'
 import type { Upgrade } from '../sockets/upgrade.ts'
 import { answerClose, sendTo } from '../sockets/websocket.ts'
@@ -80,7 +80,7 @@ export class CompatSockets<Data> {
       version: COMPAT_VERSION,
       network,
       store,
-      unreadMax: limits.objectUnreadMax,
+      unreadMax: OBJECT_UNREAD_BYTES_MAX,
       silenceMs: limits.silenceMs,
       keepsSlowReaders: limits.dropsExcess,
       countsOnlyOpenSockets: true,
@@ -101,11 +101,6 @@ export class CompatSockets<Data> {
 
   get all(): ReadonlyMap<WebSocket, CompatState<Data>> {
     return this.#sockets.all
-  }
-
-  /** Returns what the Worker has told us about the socket's client. */
-  tagsOf(socket: WebSocket): Tags {
-    return this.#sockets.tagsOf(socket)
   }
 
   // ---- new sockets
@@ -261,7 +256,7 @@ export class CompatSockets<Data> {
   }
 
   #bucketName(socket: WebSocket): string {
-    const known = this.tagsOf(socket).address ?? this.#randomNames.get(socket)
+    const known = this.#sockets.tagsOf(socket).address ?? this.#randomNames.get(socket)
     if (known !== undefined) {
       return known
     }
@@ -316,7 +311,7 @@ export class CompatSockets<Data> {
     this.#sockets.close(socket, refusal)
   }
 
-  /** Ends a socket with a WebSocket close code, such as the one that its client has sent. */
+  /** Ends a socket with the close code that its client has sent. */
   handleClose(socket: WebSocket, code: number, reason: string): void {
     this.#sockets.handleClose(socket, code, reason)
   }
@@ -354,7 +349,7 @@ export class CompatSockets<Data> {
 
   /** If the edge has no access control, a socket has no `untilMs` and never expires. */
   #hasExpired(socket: WebSocket, nowMs: number): boolean {
-    const { untilMs = Infinity } = this.tagsOf(socket)
+    const { untilMs = Infinity } = this.#sockets.tagsOf(socket)
     return nowMs >= untilMs
   }
 

@@ -5,13 +5,11 @@ import { once } from 'node:events'
 import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
 import { expect } from 'vitest'
-import { Doc, encodeStateAsUpdate } from 'yjs'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
-import { parseYjsFrame, syncFrame } from '../../../protocol/features/compat/y-websocket/frames.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import {
   contactPut,
@@ -102,26 +100,6 @@ const envelopes =
     return isOpen
   }
 
-const yWebsocket =
-  (length: number): Attack =>
-  (url) => {
-    const doc = new Doc()
-    doc.getText().insert(0, 'a'.repeat(length))
-
-    const socket = new WebSocket(
-      `${url.replace('http', 'ws')}/compat/y-websocket/${crypto.randomUUID()}`,
-    )
-    socket.binaryType = 'arraybuffer'
-    socket.onopen = () => socket.send(syncFrame('update', encodeStateAsUpdate(doc)).slice())
-
-    return new Promise<boolean>((resolve, reject) => {
-      socket.onmessage = ({ data }) =>
-        parseYjsFrame(new Uint8Array(data))?.kind === 'update' && resolve(true)
-      socket.onclose = ({ reason }) =>
-        reason.startsWith('quota') ? resolve(false) : reject(new Error(reason))
-    }).finally(() => socket.close())
-  }
-
 export const ATTACKS = {
   'single provider records': providers(1),
   'lists of provider records': providers(128),
@@ -150,8 +128,6 @@ export const ATTACKS = {
     }),
   'small envelopes': envelopes(4_096),
   'large envelopes': envelopes(262_144),
-  'small y-websocket documents': yWebsocket(1),
-  'large y-websocket documents': yWebsocket(1_000_000),
   'shared documents': async (url) => {
     await using waypost = await openClient(url)
     const document = openPrivateDocument(waypost, crypto.randomUUID())

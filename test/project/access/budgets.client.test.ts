@@ -238,7 +238,6 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
   expect(await codeOf(ada.mail.send('hello', { to: bob.id }))).toBe('quota')
   await exhaust(url, [
     ATTACKS['shared documents'],
-    ATTACKS['small y-websocket documents'],
     ATTACKS['private mailboxes'],
   ])
 

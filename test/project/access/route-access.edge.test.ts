@@ -151,7 +151,6 @@ const POLICY = {
   ],
   dht: ['PUT /v1/dht/records/:key', 'POST /v1/dht/providers', 'POST /v1/dht/providers/:key'],
   compat: [
-    'GET /compat/y-websocket/:room',
     'GET /compat/y-webrtc',
     'GET /compat/tracker',
     'GET /compat/peerjs/peerjs',

@@ -83,7 +83,6 @@ const ACTIONS = {
   '/compat/peerjs/peerjs': {},
   '/compat/tracker': {},
   '/compat/y-webrtc': {},
-  '/compat/y-websocket/{room}': {},
 } satisfies Record<string, Record<string, Action>>
 
 let edge: LocalEdge

@@ -15,7 +15,6 @@ import { openTopic } from '../../../client/features/topics/index.ts'
 import type { PeerId } from '../../../client/index.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { SHORT_COPY_AGE_MS } from '../../../protocol/features/admin/blacklist/limits.ts'
-import { AWARENESS_QUERY } from '../../../protocol/features/compat/y-websocket/frames.ts'
 import { sourceConfig } from '../../../scripts/source-edge.ts'
 import { wire as parties } from '../../features/compat/parties/library.ts'
 import { wire as peerjs } from '../../features/compat/peerjs/library.ts'
@@ -139,8 +138,7 @@ async function openCompatSockets(edge: TestEdge, token?: string): Promise<() => 
     return socket
   }
 
-  const document = await open('/compat/y-websocket/notes')
-  const senders = [() => document.send(new Uint8Array(AWARENESS_QUERY))]
+  const senders: (() => void)[] = []
 
   for (const wire of [peerjs, tracker, yWebrtc, parties]) {
     for (const [from, to] of [
@@ -189,7 +187,7 @@ async function deploy(
   const kindOf = ({ url }: WebSocket) => /\/(?:v1|compat|parties)\/([\w-]+)/.exec(url)?.[1]
   expect(new Set(old.map(kindOf))).toEqual(
     new Set(
-      'rooms mailboxes topics documents agreements y-websocket peerjs tracker y-webrtc chat'.split(
+      'rooms mailboxes topics documents agreements peerjs tracker y-webrtc chat'.split(
         ' ',
       ),
     ),

@@ -22,7 +22,6 @@ const TRACES = {
   private: '/v1/private/hops',
   tracker: 'WebSocket of a WebTorrent tracker',
   'y-webrtc': 'signaling socket of a y-webrtc client',
-  'y-websocket': 'state-vector',
 }
 const featuresIn = ({ script }: Upload) =>
   Object.entries(TRACES).flatMap(([name, trace]) => (script.includes(trace) ? [name] : []))

@@ -21,8 +21,6 @@ export interface SocketLimits {
    * A socket that exceeds the `FLOOD` limits is still closed.
    */
   readonly dropsExcess: boolean
-  /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
-  readonly objectUnreadMax: number
   /**
    * A socket that sends neither a frame nor a ping within this time is closed as `vanished`.
    * Activity is recorded coarsely, so the timeout can be up to 20% shorter.
@@ -40,10 +38,12 @@ export const SIGNALING_LIMITS: SocketLimits = {
   frames: { perSecond: 100, burst: 2_000 },
   bytes: { perSecond: 128 * KIB, burst: 2 * MIB },
   dropsExcess: true,
-  objectUnreadMax: 48 * MIB,
   // Browsers throttle timers in hidden tabs, so a client may ping only once a minute.
   silenceMs: 90_000,
 }
+
+/** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
+export const OBJECT_UNREAD_BYTES_MAX = 48 * MIB
 
 /**
  * A socket that exceeds these limits is flooding, and is closed even if `dropsExcess` is set. The

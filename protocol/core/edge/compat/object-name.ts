@@ -8,7 +8,7 @@ export interface CompatAddress {
   readonly network: string
   /** The name of the server's feature, such as `peerjs`. */
   readonly server: string
-  /** Tells the server's objects apart. This is a room, or the index of a shard. */
+  /** Tells the server's objects apart, for example by the index of a shard. */
   readonly name: string
 }
 
@@ -16,8 +16,7 @@ export function compatObjectName({ network, server, name }: CompatAddress): stri
   return `${network}/${server}/${name}`
 }
 
-/** Only the last part can contain slashes. */
 export function parseCompatObjectName(objectName: string): CompatAddress {
-  const [network = '', server = '', ...rest] = objectName.split('/')
-  return { network, server, name: rest.join('/') }
+  const [network = '', server = '', name = ''] = objectName.split('/')
+  return { network, server, name }
 }

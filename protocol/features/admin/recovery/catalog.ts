@@ -1,12 +1,11 @@
 // Says which Durable Objects a backup covers.
 
 import { DAY_MS } from '../../../core/base/units.ts'
-import { COMPAT_BINDING, parseCompatObjectName } from '../../../core/edge/compat/object-name.ts'
 import { parseServiceObjectName } from '../../../core/edge/service-object.ts'
 
 /**
  * The stores that are included in backups. Durable Object classes are listed by binding, and
- * services and compatibility servers by name. A test fails if a store is neither listed here nor
+ * services by name. A test fails if a store is neither listed here nor
  * left out on purpose. The audit log must never be listed, because a restore could then erase it.
  */
 export const BACKED_UP_STORES: readonly string[] = [
@@ -19,7 +18,6 @@ export const BACKED_UP_STORES: readonly string[] = [
   'attachment-budget',
   'blacklist',
   'users',
-  'y-websocket',
 ]
 
 /**
@@ -53,10 +51,6 @@ export interface StoredObject {
 
 /** Returns the name of an object's store, as used in `BACKED_UP_STORES` and by `restore --only`. */
 export function storeName({ binding, name }: StoredObject): string {
-  if (binding === COMPAT_BINDING) {
-    return parseCompatObjectName(name).server
-  }
-
   return binding === 'SERVICE_OBJECTS' ? parseServiceObjectName(name).service : binding
 }
 

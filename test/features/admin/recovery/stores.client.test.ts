@@ -6,8 +6,6 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { WebsocketProvider } from 'y-websocket'
-import { Doc } from 'yjs'
 import { openDht } from '../../../../client/dht/index.ts'
 import { openAgreement } from '../../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
@@ -41,18 +39,9 @@ it('the backup catalog lists an object of every backed-up store after its first 
 
   const ada = await openClient(edge.url)
   const room = await ada.room('hall').ready
-  const doc = new Doc()
-  const url = `ws://127.0.0.1:${edge.port}/compat/y-websocket`
-  const provider = new WebsocketProvider(url, 'notes', doc, { disableBc: true })
-  onTestFinished(() => {
-    provider.destroy()
-    doc.destroy()
-  })
-  await new Promise((resolve) => provider.once('sync', resolve))
   await fetch(`${edge.url}/network/blacklist`, { headers })
   expect(await listed()).toEqual([])
 
-  doc.getText().insert(0, 'text')
   await hasMailbox(await openMailPeer(edge.url, { identity: 'bob', directory }))
   await (await openPrivateDocument(ada, 'notes').ready).attach(new Blob(['a photo']))
   await (await openDht(ada)).put(Uint8Array.of(1))

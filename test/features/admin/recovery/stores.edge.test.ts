@@ -9,15 +9,13 @@ import * as features from '../../../../workers/features.ts'
 import { withCore } from '../../../../workers/routing/core-feature.ts'
 
 const LEFT_OUT = {
-  'what it runs is listed one by one': ['COMPAT_OBJECTS', 'SERVICE_OBJECTS'],
+  'what it runs is listed one by one': ['SERVICE_OBJECTS'],
   'it stores only the state of open sockets': [
+    'COMPAT_OBJECTS',
     'ROOMS',
     'TOPIC_RELAYS',
     'TUNNEL_INBOXES',
     'hops',
-    'peerjs',
-    'tracker',
-    'y-webrtc',
   ],
   'it describes the running deployment': ['budget', 'catalog', 'drain', 'metrics'],
   'a restore must not overwrite it': ['audit'],
@@ -29,10 +27,7 @@ it('every class and service is in BACKED_UP_STORES, or is left out on purpose', 
   const services = [CORE, ...Object.values(objectFeatures)].flatMap(({ services = {} }) =>
     Object.keys(services),
   )
-  const servers = Object.values(objectFeatures).flatMap((feature) =>
-    feature.loadCompatServer ? feature.name : [],
-  )
   const leftOut = Object.values(LEFT_OUT).flat()
-  const backedUp = [...classes, ...services, ...servers].filter((store) => !leftOut.includes(store))
+  const backedUp = [...classes, ...services].filter((store) => !leftOut.includes(store))
   expect(backedUp.sort()).toEqual(BACKED_UP_STORES.toSorted())
 })
