@@ -7,10 +7,10 @@
 import { concat } from '../../core/base/formats/bytes.ts'
 import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../core/base/timeouts.ts'
+import { KeyedRateLimiter } from '../../core/base/token-bucket.ts'
 import type { RosterMember } from '../../core/wire/frames.ts'
-import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
+import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX, PEER_BUCKETS_MAX } from './limits.ts'
 import type { Endpoint, Member } from './member.ts'
-import { PeerBuckets } from './peer-buckets.ts'
 
 /** The members wait during the grace period, and may use a shared key for as long after that. */
 const AWAITED_MS = 2 * RECONNECT_GRACE_MS
@@ -32,9 +32,9 @@ export interface AwaitedEndpoint extends Endpoint {
 
 export class Awaited {
   readonly #endpoints = new Map<string, AwaitedEndpoint>()
-  readonly #namedByWitness = new PeerBuckets(perHour(AWAITED_MAX))
+  readonly #namedByWitness = new KeyedRateLimiter(PEER_BUCKETS_MAX)
   /** How many endpoints of one peer a witness has named. */
-  readonly #namedByPair = new PeerBuckets(perHour(CONNECTIONS_OF_PEER_MAX))
+  readonly #namedByPair = new KeyedRateLimiter(PEER_BUCKETS_MAX)
 
   find({ peer, session }: Endpoint): AwaitedEndpoint | undefined {
     return this.#endpoints.get(toMapKey(peer) + toMapKey(session))
@@ -54,9 +54,10 @@ export class Awaited {
     }
 
     const cost = this.#endpoints.size < CROWDED_FROM ? 1 : AWAITED_MAX / NAMED_WHEN_CROWDED
+    const pair = toMapKey(concat([witness.peer, peer]))
     const isAllowed =
-      this.#namedByWitness.take(witness.peer, cost, nowMs).ok &&
-      this.#namedByPair.take(concat([witness.peer, peer]), 1, nowMs).ok
+      this.#namedByWitness.take(toMapKey(witness.peer), perHour(AWAITED_MAX), cost, nowMs).ok &&
+      this.#namedByPair.take(pair, perHour(CONNECTIONS_OF_PEER_MAX), 1, nowMs).ok
 
     if (isAllowed) {
       this.#endpoints.set(toMapKey(peer) + toMapKey(session), {

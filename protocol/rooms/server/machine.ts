@@ -15,8 +15,9 @@
 //    returns after the room has restarted, if another member says that it was here before.
 // 6. While the room has a stored row, an alarm is pending. An empty room ends up storing nothing.
 
+import { toMapKey } from '../../core/base/formats/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { take } from '../../core/base/token-bucket.ts'
+import { KeyedRateLimiter, take } from '../../core/base/token-bucket.ts'
 import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../core/wire/batch.ts'
 import {
   ADDRESS_AT,
@@ -58,10 +59,8 @@ import {
   PROBE_TIMEOUT_MS,
   REFUSAL_RATE,
   TOKEN_COST,
-  UNREAD_BYTES_MAX,
-} from './limits.ts'
+  UNREAD_BYTES_MAX, PEER_BUCKETS_MAX } from './limits.ts'
 import { isSameEndpoint, type Member } from './member.ts'
-import { PeerBuckets } from './peer-buckets.ts'
 import { hasOpenProbe, type Room, Roster, setMetadata } from './roster.ts'
 
 /** Timeouts that end within this time of each other share one sweep. */
@@ -84,8 +83,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly wakeAtMs = undefined
   readonly #room: Room
   /** Rate limits that all connections of a peer share. */
-  readonly #surchargesByPeer: PeerBuckets
-  readonly #probesByPeer = new PeerBuckets(PROBE_RATE)
+  readonly #surchargesByPeer = new KeyedRateLimiter(PEER_BUCKETS_MAX)
+  readonly #probesByPeer = new KeyedRateLimiter(PEER_BUCKETS_MAX)
   #loadedRoster: Roster | undefined
   #effects: RoomEffect[] = []
 
@@ -94,7 +93,6 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const emit = (effect: RoomEffect) => void this.#effects.push(effect)
 
     this.#room = { directory, config, originBytes, nowMs: 0, emit }
-    this.#surchargesByPeer = new PeerBuckets(config.bytes)
   }
 
   get #roster(): Roster {
@@ -238,7 +236,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
 
     if (surcharge > 0) {
-      const allowance = this.#surchargesByPeer.take(from.peer, surcharge, this.#room.nowMs)
+      const { config, nowMs } = this.#room
+      const key = toMapKey(from.peer)
+      const allowance = this.#surchargesByPeer.take(key, config.bytes, surcharge, nowMs)
       if (!allowance.ok) {
         return this.#refuseAsRateLimited(from, type, allowance.retryAfterMs)
       }
@@ -394,7 +394,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
     const wasJustProbed = nowMs - member.probedAtMs < PROBE_INTERVAL_MS
     const needsProbe = !wasJustProbed && !hasOpenProbe(directory, member)
-    if (needsProbe && this.#probesByPeer.take(from.peer, 1, nowMs).ok) {
+    if (needsProbe && this.#probesByPeer.take(toMapKey(from.peer), PROBE_RATE, 1, nowMs).ok) {
       const readingMs = (1_000 * directory.unreadBytes(member)) / PROBE_READ_BYTES_PER_SECOND
       member.probedAtMs = nowMs
       member.probeEndsAtMs = nowMs + PROBE_TIMEOUT_MS + readingMs

@@ -7,6 +7,7 @@
 import { concat, equalBytes } from '../../core/base/formats/bytes.ts'
 import { toMapKey } from '../../core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../core/base/timeouts.ts'
+import { KeyedRateLimiter } from '../../core/base/token-bucket.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../core/reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../core/webrtc/negotiation/limits.ts'
@@ -32,8 +33,7 @@ import {
   SAVED_TAIL_BYTES_MAX,
   TAIL_BYTES_MAX,
   TIME_LEAD_MAX_MS,
-  WHOLE_TAIL_ROWS_MAX,
-} from './limits.ts'
+  WHOLE_TAIL_ROWS_MAX, PEER_BUCKETS_MAX } from './limits.ts'
 import {
   addressSlot,
   type Endpoint,
@@ -45,7 +45,6 @@ import {
   newMember,
   packMember,
 } from './member.ts'
-import { PeerBuckets } from './peer-buckets.ts'
 
 /** What the roster shares with the room's machine. */
 export interface Room {
@@ -85,7 +84,7 @@ export class Roster {
   /** The members without a socket, in the order of their last change. Each has a stored row. */
   readonly #absent: Set<Member>
   readonly #awaited = new Awaited()
-  readonly #replayBudget = new PeerBuckets(REPLAY_RATE)
+  readonly #replayBudget = new KeyedRateLimiter(PEER_BUCKETS_MAX)
   /** The latest time that the room has given out. */
   #timeMs = 0
   #openedAtMs = 0
@@ -312,7 +311,8 @@ export class Roster {
       .sort((one, other) => one.atMs - other.atMs)
       .map(({ frame }) => frame)
     const missedBytes = missed.reduce((sum, frame) => sum + frame.length, 0)
-    const replay = this.#replayBudget.take(member.peer, missedBytes, nowMs).ok ? missed : []
+    const budget = this.#replayBudget.take(toMapKey(member.peer), REPLAY_RATE, missedBytes, nowMs)
+    const replay = budget.ok ? missed : []
 
     // The Durable Object sends the rights of the connected members. Rights belong to a session, so
     // those of an earlier membership must not overwrite them.
