@@ -51,7 +51,7 @@ const DASHBOARD_PACKAGES = [
 // follow them as well.
 const REACH: Readonly<Record<string, Reach>> = {
   protocol: { areas: [], packages: [] },
-  'durable-objects': { areas: ['protocol'], packages: ['cloudflare:', 'drizzle-orm', 'yjs'] },
+  'durable-objects': { areas: ['protocol'], packages: ['cloudflare:', 'drizzle-orm'] },
   // The Worker uses two IPFS libraries: `multiformats` for content addresses, and `ipns` for signed
   // names.
   workers: {
