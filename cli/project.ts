@@ -2,7 +2,7 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { basename, dirname, join, resolve, sep } from 'node:path'
+import { basename, dirname, join, relative, resolve, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CommandError } from './terminal.ts'
 import { toolFolder } from './tools.ts'
@@ -66,6 +66,29 @@ export interface PackageJson {
 export function readPackageJson(folder: string): PackageJson | undefined {
   const path = join(folder, 'package.json')
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
+}
+
+interface BuiltSite {
+  readonly folder: string
+  /** True if we saw Vite write code for a server, in this folder or elsewhere. */
+  readonly hasServerBundle: boolean
+}
+
+/** Matches the paths at which frameworks usually put a server's scripts beside their pages. */
+const SERVER_SCRIPT = /^(?:_worker|server|entry-server|(?:_worker\.js|server)[\\/].+)\.[cm]?js$/
+
+function findStaticSiteProblem({ folder, hasServerBundle }: BuiltSite): string | undefined {
+  if (hasServerBundle) {
+    return 'Vite has built code for a server'
+  }
+
+  if (!existsSync(join(folder, 'index.html'))) {
+    return 'it has no index.html'
+  }
+
+  const paths = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+  const script = paths.find((path) => SERVER_SCRIPT.test(path))
+  return script === undefined ? undefined : `${script} looks like code for a server`
 }
 
 export class Project {
@@ -146,14 +169,50 @@ export class Project {
     return import(pathToFileURL(join(folder, 'dist', 'node', 'index.js')).href)
   }
 
-  /** Builds the site with Vite, and resolves to its folder, or to undefined if there is no page. */
-  async buildSite(): Promise<string | undefined> {
+  /**
+   * Resolves to the folder that the generated Worker publishes whole, or to undefined if there is
+   * no page. Without a `prebuiltFolder`, Vite builds it. Throws unless it is a static site, because
+   * bundlers put secrets into a server's code.
+   */
+  async buildStaticSite(prebuiltFolder: string | undefined): Promise<string | undefined> {
+    const site =
+      prebuiltFolder === undefined
+        ? await this.buildSite()
+        : { folder: this.requireSiteFolder(prebuiltFolder), hasServerBundle: false }
+    if (site === undefined) {
+      return undefined
+    }
+
+    const problem = findStaticSiteProblem(site)
+    if (problem !== undefined) {
+      throw new CommandError(
+        `"${relative(this.folder, site.folder)}" is not a static site, because ${problem}.`,
+        "All of its files would become public, and a server's code can contain secrets.\n" +
+          'Name a folder that has an index.html and only public files. If your app needs its server,\n' +
+          'run the edge in a folder of its own: node_modules/waypost/docs/guides/existing-app.md',
+      )
+    }
+
+    return site.folder
+  }
+
+  /** Builds the application with Vite. Resolves to undefined if there is no page. */
+  async buildSite(): Promise<BuiltSite | undefined> {
     if (!this.hasPage) {
       return undefined
     }
 
+    let hasServerBundle = false
+    const detectServer = {
+      name: 'waypost:detect-server',
+      // Vite 5 has no environments.
+      writeBundle(this: { environment?: { config: { consumer: 'client' | 'server' } } }) {
+        hasServerBundle ||= this.environment?.config.consumer === 'server'
+      },
+    }
+
     const { build, createBuilder } = await this.importVite()
-    const options = { root: this.folder, logLevel: 'warn' }
+    const options = { root: this.folder, logLevel: 'warn', plugins: [detectServer] }
     const building = createBuilder
       ? createBuilder(options, null).then((builder) => builder.buildApp())
       : build(options)
@@ -162,7 +221,7 @@ export class Project {
       throw new CommandError(`Vite could not build the site.\n${message}`)
     })
 
-    return this.builtFolder('build')
+    return { folder: await this.builtFolder('build'), hasServerBundle }
   }
 
   /** Returns the folder into which Vite builds the site. */

@@ -91,10 +91,7 @@ async function deployGeneratedWorker(
   prebuiltFolder: string | undefined,
   options: DeployOptions,
 ): Promise<void> {
-  const site =
-    prebuiltFolder === undefined
-      ? await project.buildSite()
-      : project.requireSiteFolder(prebuiltFolder)
+  const site = await project.buildStaticSite(prebuiltFolder)
   const workFolder = project.ensureWorkFolder('deploy')
   const { name, configPath, runtimeConfig } = await writeWorker(project, workFolder, site)
 

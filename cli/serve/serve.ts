@@ -225,13 +225,17 @@ async function siteToServe(
   project: Project,
   folder: string | undefined,
 ): Promise<string | undefined> {
+  if (!project.hasOwnWorker) {
+    return project.buildStaticSite(folder)
+  }
+
   if (folder !== undefined) {
     return project.requireSiteFolder(folder)
   }
 
   // An application's own Worker names the folder of its files in its configuration.
-  const built = await project.buildSite()
-  return project.hasOwnWorker ? undefined : built
+  await project.buildSite()
+  return undefined
 }
 
 /**
