@@ -14,7 +14,12 @@ import {
 } from '../../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { COPIES_RATE, FLOOD, OBJECT_UNREAD_BYTES_MAX, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
+import {
+  COPIES_RATE,
+  FLOOD,
+  OBJECT_UNREAD_BYTES_MAX,
+  type SocketLimits,
+} from '../../../protocol/core/edge/compat/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
   CLOSE_CODE_BASE,

@@ -242,8 +242,8 @@ export const UNREAD_BYTES_CEILING = 5 * MIB
 export const READ_REPORT_BYTES = 256 * KIB
 
 /**
- * All connections of a peer share some token buckets, which a reconnect does not refill. Beyond this
- * number of peers, the one that was used least recently is forgotten. They are not saved, because
- * only a room that has been idle for ten seconds hibernates.
+ * All connections of a peer share some token buckets, which a reconnect does not refill. Beyond
+ * this number of peers, the one that was used least recently is forgotten. They are not saved,
+ * because only a room that has been idle for ten seconds hibernates.
  */
 export const PEER_BUCKETS_MAX = 4_096

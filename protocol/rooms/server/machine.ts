@@ -53,13 +53,15 @@ import {
   extraTokenCost,
   HELLO_BYTES_MAX,
   METADATA_BYTES_MAX,
+  PEER_BUCKETS_MAX,
   PROBE_INTERVAL_MS,
   PROBE_RATE,
   PROBE_READ_BYTES_PER_SECOND,
   PROBE_TIMEOUT_MS,
   REFUSAL_RATE,
   TOKEN_COST,
-  UNREAD_BYTES_MAX, PEER_BUCKETS_MAX } from './limits.ts'
+  UNREAD_BYTES_MAX,
+} from './limits.ts'
 import { isSameEndpoint, type Member } from './member.ts'
 import { hasOpenProbe, type Room, Roster, setMetadata } from './roster.ts'
 

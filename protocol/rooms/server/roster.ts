@@ -28,12 +28,14 @@ import {
   KEEP_ALIVE_MS,
   LEFT_MEMBERS_MAX,
   LOG_RETENTION_MS,
+  PEER_BUCKETS_MAX,
   REPLAY_RATE,
   ROOM_TAILS_BYTES_MAX,
   SAVED_TAIL_BYTES_MAX,
   TAIL_BYTES_MAX,
   TIME_LEAD_MAX_MS,
-  WHOLE_TAIL_ROWS_MAX, PEER_BUCKETS_MAX } from './limits.ts'
+  WHOLE_TAIL_ROWS_MAX,
+} from './limits.ts'
 import {
   addressSlot,
   type Endpoint,

@@ -3,10 +3,7 @@
 import { createElement as h, type ReactNode, Suspense } from 'react'
 import { renderToReadableStream, renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import {
-  useAgreement,
-  useMailHistory,
-} from '../../../client/experimental/react-hooks/index.ts'
+import { useAgreement, useMailHistory } from '../../../client/experimental/react-hooks/index.ts'
 import * as hooks from '../../../client/react.ts'
 
 function Lobby() {

@@ -236,10 +236,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
   await edge.replaceIsolates()
   expect(await codeOf((await openDht(ada.waypost)).put(new Uint8Array(10)))).toBe('quota')
   expect(await codeOf(ada.mail.send('hello', { to: bob.id }))).toBe('quota')
-  await exhaust(url, [
-    ATTACKS['shared documents'],
-    ATTACKS['private mailboxes'],
-  ])
+  await exhaust(url, [ATTACKS['shared documents'], ATTACKS['private mailboxes']])
 
   body(document).insert(0, 'x'.repeat(3_100_000))
   await expect.poll(() => document.error?.code).toBe('quota')

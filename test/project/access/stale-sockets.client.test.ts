@@ -186,11 +186,7 @@ async function deploy(
 
   const kindOf = ({ url }: WebSocket) => /\/(?:v1|compat|parties)\/([\w-]+)/.exec(url)?.[1]
   expect(new Set(old.map(kindOf))).toEqual(
-    new Set(
-      'rooms mailboxes topics documents agreements peerjs tracker y-webrtc chat'.split(
-        ' ',
-      ),
-    ),
+    new Set('rooms mailboxes topics documents agreements peerjs tracker y-webrtc chat'.split(' ')),
   )
 
   return async () => {

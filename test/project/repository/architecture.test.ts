@@ -342,7 +342,9 @@ const PASSED: readonly Case[] = [
   {
     rule: 'tiers',
     what: 'an experimental feature importing a stable one',
-    files: { 'client/experimental/mail-history/a.ts': `import '../../features/documents/index.ts'` },
+    files: {
+      'client/experimental/mail-history/a.ts': `import '../../features/documents/index.ts'`,
+    },
   },
   {
     rule: 'tiers',
