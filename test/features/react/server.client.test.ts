@@ -3,11 +3,7 @@
 import { createElement as h, type ReactNode, Suspense } from 'react'
 import { renderToReadableStream, renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import {
-  useAgreement,
-  useGame,
-  useMailHistory,
-} from '../../../client/experimental/react-hooks/index.ts'
+import { useAgreement, useMailHistory } from '../../../client/experimental/react-hooks/index.ts'
 import * as hooks from '../../../client/react.ts'
 
 function Lobby() {
@@ -21,7 +17,6 @@ function Lobby() {
     useAgreement(waypost),
     hooks.useTopic('news'),
     useMailHistory('dm'),
-    useGame(room, { initial: () => ({}), moves: {} }),
     hooks.useDocuments()[0],
     hooks.useDevices()[0],
     hooks.useContent(notes, (doc) => doc.toJSON()),
