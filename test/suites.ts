@@ -1,12 +1,11 @@
 // Which test files run when. The choice never depends on what has changed, and a file runs whole.
 //
 // - `standard` is what `npm test` runs, in about four minutes on two cores. It protects users.
-// - `integration` is what CI runs after that, so that both take well under thirty minutes.
-// - `all` runs every night and before a release.
+// - `integration` is what CI runs after that. Both together must stay well under forty minutes.
+// - `all` adds the files that are listed as slow. It runs every night and before a release.
 //
-// A new file needs no entry here. A machine test or a simulation joins `standard`. A test in
-// workerd joins `integration`, as does a test with a real edge whose name says that it is about
-// access or attacks. The other tests with real parts cost far more, and run only with `all`.
+// A new file needs no entry here. A machine test or a simulation joins `standard`, and a test with
+// real parts joins `integration`. After a run, dist/test-report.json has each file's duration.
 //
 // A pattern is a file's name without `.test.ts`, after any of the folders that it is in. So
 // `mail/*.client` matches at any depth below any folder named `mail`.
@@ -25,7 +24,7 @@ const TOOLING = [
 ]
 
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
-const SLOW = [
+const LONGER = [
   'agreement/proofs',
   'attachments/transfers.sim',
   'compute/averaging.sim',
@@ -51,9 +50,6 @@ const SLOW = [
   '{broadcasts.sim,host.sim,send-queue,server/invariants}',
   '{crowded-room,extra-connections,link-lifetime}.sim',
 ]
-
-/** This needs no edge either, but takes too long even for CI. */
-const TOO_SLOW = ['year.sim']
 
 /** The tests with real parts that `npm test` runs. */
 const STANDARD = [
@@ -93,35 +89,47 @@ const STANDARD = [
   'webrtc/connection.browser',
 ]
 
-/** The tests with real parts that CI runs, unless `npm test` has already run them. */
-const INTEGRATION = [
-  'contract/*',
-  '*.edge',
+/**
+ * CI has no time for these. Name each file, without a wildcard, so that a new one joins CI. A test
+ * checks that this list leaves every row of docs/original-designs.md with some evidence in CI.
+ */
+const SLOW = [
+  // These install, build or serve whole applications.
+  '{conformance,first-app,cli/deploy,cli/serve,server/functions}.build',
+  'examples/{examples.browser,nextjs.build,types.build,workspace.build}',
+  '{automerge,pages,tinybase,types,webassembly}.recipes',
+  'project/{build-removal.client,operations.client,start.browser}',
+  'ipfs/{delegated-routing,unixfs}.client',
 
-  // Access control, and the features that hold users' data and keys.
-  '{access,*attacks,closed-edge}.client',
-  'core/{access,admission}/*.client',
-  'project/{removed-device,stale-sockets}.client',
-  '{documents,mail,server,users}/*.client',
-  'serve-bodies.build',
+  // These kill, flood or throttle real processes.
+  'core/{compression,flaky-proxy,flood,foreign-clients,presence,slow-member,storage,tracing}.faults',
+  '{admin/attack,dht,mail,mail/failover,peerjs,tracker,y-webrtc}.faults',
 
-  // The way from a clone or the package to a running app.
-  'project/{doctor,example-logins,test-runner,turn-setup,wrangler-*}.client',
-  'project/{start.faults,imports.build,package.build,releases/*.client}',
+  // These run many peers, move much data, or wait for long timers.
+  'year.sim',
+  'admin/{cloud,drain,stores}.client',
+  'agreement/{agreement,devices,many-sockets,network,passwords}.client',
+  '{attachments/large,dag/bursts,parties,quality-of-service}.client',
+  'connections/{bandwidth/messages,bandwidth/streams,relays}.client',
+  'core/{failover,identities,large-room,link-queues}.client',
+  'dht/{mesh,rendezvous}.client',
+  'monitoring/{client-reports,cost,deployment}.client',
+  'peer/{hop,peer}.client',
+  'project/{budget-charges,budgets,cloud-edge,errors,recovery}.client',
+  'topics/{clusters,mesh-access,slow-reader}.client',
 
-  // Other data that must survive outages and crashes.
-  'admin/backup.client',
-  'attachments/attachments.client',
-  'core/{compression,invalid-arguments,partysocket,passwords,room-cryptography,streams}.client',
-  'core/{identity-secret,storage,tab-lock}.client',
-  'dag/dag.client',
-  'dht/{balancer,content,departure}.client',
-  '{project/object-calls,recipes/named-versions,topics/verification}.client',
-  '{short,mail/mailbox}.faults',
-
-  // Pages, browser storage, calls and TURN.
-  'core/{storage,page-size,large-files,relay,turn}.browser',
-  '{documents,calls,readme,react,server/login}.browser',
+  // Each of these starts Chromium, and most open many pages.
+  '{agreement,compute,overlay,peer-exchange,late-listeners,passkey,react/features}.browser',
+  'compat/{parties,peerjs,trystero,y-webrtc}.browser',
+  'core/{crypto,identities,proof-of-work,page-lifecycle,platforms,reload}.browser',
+  'core/{cursors,early-stream,eight-peers,long-stream,streams,transfer}.browser',
+  'dashboard/{doctor,network,shell}.browser',
+  'dht/{dht,mesh,provider-loss}.browser',
+  'documents/{editors,storage-first}.browser',
+  'mail/{crypto,mail}.browser',
+  'monitoring/{attempts,dashboard-cost}.browser',
+  '{node/chromium,private/dashboard,private/lost-lock}.browser',
+  'topics/{dashboard,platforms,topics}.browser',
 ]
 
 const WITH_CHROMIUM = [
@@ -164,18 +172,18 @@ export function expandBraces(pattern: string): string[] {
   return choices.split(',').flatMap((choice) => expandBraces(pattern.replace(braces, choice)))
 }
 
-const needListing = findFiles([...WITH_REAL_PARTS, ...TOO_SLOW])
-const postponed = findFiles([...TOOLING, ...SLOW])
+const needListing = findFiles(WITH_REAL_PARTS)
+const postponed = findFiles([...TOOLING, ...LONGER])
 const listedInStandard = findFiles(STANDARD)
-const listedInIntegration = findFiles(INTEGRATION)
+const slow = findFiles(SLOW)
 
 const isStandard = (file: string) =>
   needListing.has(file) ? listedInStandard.has(file) : !postponed.has(file)
-const isInCi = (file: string) => !needListing.has(file) || listedInIntegration.has(file)
+const inCi = all.filter((file) => !slow.has(file))
 
 export const SUITES = {
-  standard: all.filter(isStandard),
-  integration: all.filter((file) => isInCi(file) && !isStandard(file)),
+  standard: inCi.filter(isStandard),
+  integration: inCi.filter((file) => !isStandard(file)),
   all,
 }
 

@@ -44,9 +44,7 @@ jobs:
         uses: actions/upload-artifact@v6
         with:
           name: test-report
-          path: |
-            dist/test-report.json
-            dist/test.log
+          path: dist/test-report.json
 
   start-and-pack:
     strategy:

@@ -1,5 +1,5 @@
 # Publishes a version tag to npm, with provenance. It needs no token, because npm trusts this
-# workflow. CONTRIBUTING.md has the steps.
+# workflow. .github/RELEASING.md has the steps.
 name: Publish
 
 on:

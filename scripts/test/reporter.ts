@@ -1,96 +1,162 @@
-// A Vitest reporter that sends each file's result to the parent process (see run-vitest.ts).
+// Vitest's default reporter, without its line for each file that passes, and with a summary of what
+// was skipped and why. It ends with the line `N passed, N failed`, which CI systems read, and saves
+// each file's result and duration in dist/test-report.json.
 
-import type { SerializedError, UserConsoleLog } from 'vitest'
-import type { Reporter, TestCase, TestModule, TestSuite, Vitest } from 'vitest/node'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { SerializedError } from 'vitest'
+import {
+  DefaultReporter,
+  type TestCase,
+  type TestModule,
+  type TestRunEndReason,
+  type TestSpecification,
+  type TestSuite,
+} from 'vitest/node'
+import { REQUIREMENTS, type RequirementName } from '../../test/support/requirements.ts'
 import { repositoryPath } from '../paths.ts'
-import { EMPTY_RESULT, type Failure, type FileResult } from './results.ts'
+import { lacksChromium } from './sequencer.ts'
 
-/** Only the end of a file's output is printed. The log has the rest. */
-const OUTPUT_LENGTH_MAX = 4_000
-const STACK_FRAMES_MAX = 6
+/** A terminal shows the progress live. A log gets a line whenever this many files have ended. */
+const FILES_PER_LINE = 50
 
-export default class ParentReporter implements Reporter {
-  #vitest: Vitest | undefined
-  readonly #outputs = new Map<string, string>()
+const COVERAGE_NOTE = `Coverage counts only the code that tests import. It cannot see the bundled product in
+simulations, real edges and browsers, or other processes, so a line that it misses may be tested.`
 
-  onInit(vitest: Vitest): void {
-    this.#vitest = vitest
-  }
+interface Skip {
+  readonly title: string
+  /** Absent if the test was skipped without saying why. */
+  readonly missing?: RequirementName | undefined
+}
 
-  onUserConsoleLog({ taskId = '', content }: UserConsoleLog): void {
-    const path = this.#vitest?.state.idMap.get(taskId)?.file.filepath
-    if (path !== undefined) {
-      const output = (this.#outputs.get(path) ?? '') + content
-      this.#outputs.set(path, output.slice(-OUTPUT_LENGTH_MAX))
+interface FileResult {
+  readonly file: string
+  readonly durationMs: number
+  readonly passed: number
+  /** The titles of what has failed. Vitest prints the details. */
+  readonly failures: readonly string[]
+  readonly skips: readonly Skip[]
+}
+
+export default class SummaryReporter extends DefaultReporter {
+  #files: readonly TestSpecification[] = []
+  #endedCount = 0
+
+  override onTestRunStart(files: readonly TestSpecification[]): void {
+    super.onTestRunStart(files)
+    this.#files = files
+    this.#endedCount = 0
+
+    const suite = process.env.WAYPOST_TEST_SUITE ?? 'all'
+    if (suite !== 'all') {
+      this.log(`Running the ${suite} suite. To run other tests, name their files or pass --all.`)
     }
   }
 
-  async onTestModuleEnd(module: TestModule): Promise<void> {
-    const failures = findFailures(module)
-    const skipped = [...module.children.allTests('skipped')].filter((test) => !hasFailedSetup(test))
-    const { duration, collectDuration, setupDuration } = module.diagnostic()
+  protected override printTestModule(module: TestModule): void {
+    if (!module.ok() || this.#files.length === 1) {
+      super.printTestModule(module)
+    }
 
-    const output = this.#outputs.get(module.moduleId) ?? ''
-    this.#outputs.delete(module.moduleId)
-
-    await send({
-      file: repositoryPath(module.moduleId),
-      durationMs: Math.round(duration + collectDuration + setupDuration),
-      passed: [...module.children.allTests('passed')].length,
-      failures,
-      skips: skipped.map((test) => ({ title: test.fullName, missing: test.meta().missing })),
-      output: failures.length > 0 ? output : '',
-    })
+    this.#endedCount += 1
+    if (!this.isTTY && this.#endedCount % FILES_PER_LINE === 0) {
+      const seconds = Math.round((performance.now() - this.start) / 1_000)
+      this.log(`${this.#endedCount} of ${this.#files.length} files, ${seconds} s`)
+    }
   }
 
-  async onTestRunEnd(
-    _: readonly TestModule[],
+  override onTestRunEnd(
+    modules: readonly TestModule[],
     unhandled: readonly SerializedError[],
-  ): Promise<void> {
-    for (const error of unhandled) {
-      const path = error.VITEST_TEST_PATH
-      const file = typeof path === 'string' ? repositoryPath(path) : undefined
-      await send({ ...EMPTY_RESULT, file, failures: [toFailure('an unhandled error', [error])] })
+    reason: TestRunEndReason,
+  ): void {
+    super.onTestRunEnd(modules, unhandled, reason)
+    if (reason === 'interrupted') {
+      return
+    }
+
+    const results = this.#files.map(toResult)
+    const folder = join(this.ctx.config.root, 'dist')
+    mkdirSync(folder, { recursive: true })
+    writeFileSync(join(folder, 'test-report.json'), JSON.stringify(results, undefined, 2))
+
+    if (this.ctx.config.coverage.enabled) {
+      this.log(`${COVERAGE_NOTE}\n`)
+    }
+
+    const passed = results.reduce((sum, result) => sum + result.passed, 0)
+    const skips = results.flatMap(describeSkips).sort()
+    const failures = [
+      ...results.flatMap(describeFailures),
+      ...unhandled.map(({ message }) => `FAILED with an unhandled error: ${message}`),
+    ]
+    if (passed + skips.length + failures.length === 0 && !this.ctx.config.passWithNoTests) {
+      failures.push('FAILED because no test matches')
+    }
+
+    this.log([...skips, ...failures, `${passed} passed, ${failures.length} failed`].join('\n'))
+    if (failures.length > 0) {
+      process.exitCode = 1
     }
   }
 }
 
-function findFailures(module: TestModule): Failure[] {
-  const inHooks = [module, ...module.children.allSuites()]
-    .filter((suite) => suite.errors().length > 0)
-    .map((suite) => toFailure('setup or cleanup', suite.errors()))
-  const inTests = [...module.children.allTests('failed')].map((test) =>
-    toFailure(test.fullName, test.result().errors ?? []),
-  )
+function toResult(specification: TestSpecification): FileResult {
+  const { moduleId, testModule: module } = specification
+  const file = repositoryPath(moduleId)
+  const empty = { file, durationMs: 0, passed: 0, failures: [], skips: [] }
+  if (lacksChromium(specification)) {
+    return { ...empty, skips: [{ title: 'all tests', missing: 'Chromium' }] }
+  }
+  if (module === undefined || ['queued', 'pending'].includes(module.state())) {
+    return { ...empty, failures: ['no result'] }
+  }
 
-  return [...inHooks, ...inTests]
+  const { children } = module
+  const { duration, collectDuration, setupDuration } = module.diagnostic()
+  const failedSuites = [module, ...children.allSuites()].filter((each) => each.errors().length > 0)
+
+  return {
+    file,
+    durationMs: Math.round(duration + collectDuration + setupDuration),
+    passed: [...children.allTests('passed')].length,
+    failures: [
+      ...failedSuites.map(() => 'setup or cleanup'),
+      ...Array.from(children.allTests('failed'), (test) => test.fullName),
+    ],
+    skips: [...children.allTests('skipped')]
+      .filter((test) => isSelected(test, specification) && !hasFailedSetup(test))
+      .map((test) => ({ title: test.fullName, missing: test.meta().missing })),
+  }
 }
 
-/** Vitest calls a test skipped if a hook failed before it. That failure is reported by itself. */
+/** Vitest calls a test skipped if `-t NAME` or `FILE:LINE` leaves it out. */
+function isSelected(test: TestCase, { project, testLines }: TestSpecification): boolean {
+  const hasName = project.vitest.getGlobalTestNamePattern()?.test(test.fullName) ?? true
+  return hasName && (testLines?.includes(test.location?.line ?? 0) ?? true)
+}
+
+/** It also does so if a hook failed before the test. That failure is reported by itself. */
 function hasFailedSetup({ parent }: TestCase | TestSuite): boolean {
   return parent.errors().length > 0 || (parent.type === 'suite' && hasFailedSetup(parent))
 }
 
-function toFailure(title: string, errors: readonly SerializedError[]): Failure {
-  return { title, details: errors.map(describeError).join('\n') }
+function describeFailures({ file, failures, skips }: FileResult): string[] {
+  const isStrict = process.env.WAYPOST_TEST_STRICT === 'true'
+  const isOptional = ({ missing }: Skip) => missing && REQUIREMENTS[missing].isOptional
+  const forbidden = skips.filter((skip) => isStrict && !isOptional(skip))
+
+  const titles = [...failures, ...forbidden.map(({ title }) => `${title} (skipped)`)]
+  return titles.map((title) => `FAILED ${file}: ${title}`)
 }
 
-function describeError({ name, message, diff, stack = '', cause }: SerializedError): string {
-  const frames = stack
-    .split('\n')
-    .filter((line) => /^\s+at /.test(line) && !/node_modules|node:internal/.test(line))
-    .slice(0, STACK_FRAMES_MAX)
-  const causedBy = cause?.message && `Caused by ${describeError(cause)}`
+function describeSkips({ file, skips }: FileResult): string[] {
+  return [...Map.groupBy(skips, ({ missing }) => missing)].map(([missing, tests]) => {
+    const reason = missing
+      ? `for lack of ${missing} (${REQUIREMENTS[missing].remedy})`
+      : 'without a reason (see test/support/requirements.ts)'
+    const what = tests.length === 1 ? tests[0]?.title : `${tests.length} tests`
 
-  return [`${name}: ${message}`, diff, ...frames, causedBy].filter(Boolean).join('\n')
-}
-
-function send(result: FileResult): Promise<void> {
-  return new Promise((resolve, reject) => {
-    if (process.send === undefined) {
-      throw new Error('this reporter works only under `npm test`')
-    }
-
-    process.send(result, (error: Error | null) => (error ? reject(error) : resolve()))
+    return `Skipped ${reason}:\n  ${file}: ${what}`
   })
 }

@@ -40,7 +40,7 @@ const requirements = {
   // The GitHub workflows download them. If the setting names a wrong folder, the tests fail.
   'the public test vectors': {
     isMet: VECTORS_FOLDER !== '',
-    remedy: 'set WAYPOST_VECTORS, as CONTRIBUTING.md describes',
+    remedy: 'set WAYPOST_VECTORS, as test/README.md describes',
     isOptional: true,
   },
 }

@@ -1,7 +1,8 @@
-// Keeps the totals of docs/original-designs.md true to its rows.
+// Keeps the totals of docs/original-designs.md true to its rows, and their evidence in CI.
 
 import { expect, it } from 'vitest'
 import { read } from '../../../scripts/repository/repository-files.ts'
+import { SUITES } from '../../suites.ts'
 
 const page = read('docs/original-designs.md')
 const tables = page.slice(page.indexOf('## Joining and the mesh'))
@@ -35,4 +36,20 @@ it('opens with the totals of its rows', () => {
   const counts = MARKERS.map((_, column) => columns.filter((each) => each === column).length)
 
   expect(/^(\| \d+ )+\|$/m.exec(page)?.[0]).toBe(`| ${[rows.length, ...counts].join(' | ')} |`)
+})
+
+const testsInCi = [...SUITES.standard, ...SUITES.integration]
+
+/** Only real NATs can show hole punching and port prediction, and emulating them needs root. */
+const ROWS_THAT_NEED_ROOT = [15, 16, 18]
+
+it('cites a test that CI runs for every system that needs no root', () => {
+  const unguarded = rows.filter((row) => !testsInCi.some((file) => row.includes(`(../${file})`)))
+
+  expect(unguarded.map((row) => Number.parseInt(row.slice(2), 10))).toEqual(ROWS_THAT_NEED_ROOT)
+})
+
+it('has the demo and the playground in CI', () => {
+  expect(testsInCi).toContain('test/project/cli/start/demo.faults.test.ts')
+  expect(testsInCi).toContain('test/dashboard/playground.browser.test.ts')
 })

@@ -1,5 +1,5 @@
 // The architecture rules. Each rule takes the parsed files and returns the violations.
-// architecture.test.ts tests the rules themselves. CONTRIBUTING.md gives the reasons for them.
+// architecture.test.ts tests the rules themselves. ARCHITECTURE.md explains the layers.
 
 import { posix } from 'node:path'
 import { type Node, SyntaxKind } from 'typescript/unstable/ast'

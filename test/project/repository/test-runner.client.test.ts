@@ -1,16 +1,10 @@
-// Checks that `npm test` cannot overlook a failure or a skip, by running Vitest on faulty tests.
+// Checks that the summary cannot overlook a failure or a skip, by running Vitest on faulty tests.
 
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { dist, repositoryPath } from '../../../scripts/paths.ts'
-import {
-  describeSkips,
-  type FileResult,
-  failedFiles,
-  failUndeclaredSkips,
-} from '../../../scripts/test/results.ts'
-import { runVitest } from '../../../scripts/test/run-vitest.ts'
+import { dist, root } from '../../../scripts/paths.ts'
 
 const FIXTURES = {
   passing: `it('passes', () => console.log('noise'))`,
@@ -26,61 +20,58 @@ const FIXTURES = {
 
 mkdirSync(dist, { recursive: true })
 const folder = mkdtempSync(join(dist, 'runner-'))
-const pathOf = (name: string) => join(folder, `${name}.test.js`)
 
-const results: FileResult[] = []
-const resultsOf = (name: keyof typeof FIXTURES) =>
-  results.filter(({ file }) => file === repositoryPath(pathOf(name)))
-
-beforeAll(async () => {
-  const config = join(folder, 'vitest.config.js')
-  writeFileSync(
-    config,
-    `export default ${JSON.stringify({ test: { dir: folder, globals: true } })}`,
-  )
+beforeAll(() => {
+  const reporters = [join(root, 'scripts/test/reporter.ts')]
+  const config = { root: folder, test: { globals: true, silent: 'passed-only', reporters } }
+  writeFileSync(join(folder, 'vitest.config.js'), `export default ${JSON.stringify(config)}`)
 
   for (const [name, source] of Object.entries(FIXTURES)) {
-    writeFileSync(pathOf(name), source)
+    writeFileSync(join(folder, `${name}.test.js`), source)
   }
-
-  await runVitest({
-    config,
-    files: Object.keys(FIXTURES).map(pathOf).map(repositoryPath),
-    cases: 'sample',
-    logPath: join(folder, 'log'),
-    onResult: (result) => results.push(result),
-  })
 })
 afterAll(() => rmSync(folder, { recursive: true }))
 
-it('keeps the output of a file only if it failed', () => {
-  expect(resultsOf('passing')).toMatchObject([{ passed: 1, failures: [], output: '' }])
-  expect(resultsOf('failing')).toMatchObject([
-    { failures: [{ title: 'fails' }], output: 'a clue\n' },
+function npmTest(...args: string[]) {
+  const command = ['scripts/test.ts', '--config', join(folder, 'vitest.config.js'), ...args]
+  const { status, stdout } = spawnSync(process.execPath, command, { cwd: root, encoding: 'utf8' })
+  const failures = stdout.match(/(?<=^FAILED \S+\/)\w+\.test.*/gm)?.sort()
+
+  return { status, stdout, failures }
+}
+
+it('names what failed, crashed or was skipped, and shows only the output of failures', () => {
+  const { status, stdout, failures } = npmTest()
+
+  expect(status).toBe(1)
+  expect(failures).toEqual([
+    'crashing.test.js: no result',
+    'failing.test.js: fails',
+    'hook.test.js: setup or cleanup',
   ])
-})
+  expect(stdout).toContain('FAILED with an unhandled error: lost')
+  expect(stdout).toMatch(/SeaweedFS.*optional.*coturn.*TURN > relays.*a reason.*unexplained/s)
+  expect(stdout).toContain('a clue')
+  expect(stdout).not.toMatch(/noise|hook.test.js: suite > never runs/)
 
-it('reports a failed hook as a failure, and not its tests as skipped', () => {
-  const failures = [{ details: expect.stringContaining('no edge') }]
-  expect(resultsOf('hook')).toMatchObject([{ failures, skips: [] }])
-})
-
-it('repeats the files that failed, crashed or left an error unhandled', () => {
-  const expected = ['crashing', 'failing', 'hook', 'unhandled'].map(pathOf).map(repositoryPath)
-  expect(failedFiles(results)).toEqual(expected)
-})
-
-it('names each skipped test and its reason', () => {
-  expect(describeSkips(results).join('\n')).toMatch(
-    /without a reason.*unexplained.*SeaweedFS.*optional.*coturn.*TURN > relays/s,
-  )
+  const report = JSON.parse(readFileSync(join(folder, 'dist/test-report.json'), 'utf8'))
+  expect(report).toMatchObject(Object.keys(FIXTURES).map(() => ({ durationMs: expect.any(Number) })))
 })
 
 it('fails every skip in strict mode, except those that are declared optional', () => {
-  expect(resultsOf('skipping').map(failUndeclaredSkips)).toMatchObject([
-    {
-      failures: [{ title: 'unexplained' }, { title: 'TURN > relays' }],
-      skips: [{ title: 'optional' }],
-    },
-  ])
+  expect(npmTest('--strict', 'skipping')).toMatchObject({
+    status: 1,
+    failures: ['skipping.test.js: TURN > relays (skipped)', 'skipping.test.js: unexplained (skipped)'],
+  })
+})
+
+it('does not count the tests that a name leaves out as skipped', () => {
+  const { status, stdout } = npmTest('--all', '--strict', 'passing', 'failing', '-t', 'passes')
+
+  expect(stdout).toMatch(/^1 passed, 0 failed$/m)
+  expect(status).toBe(0)
+})
+
+it('fails if no test has the name', () => {
+  expect(npmTest('passing', '-t', 'misspelt').status).toBe(1)
 })

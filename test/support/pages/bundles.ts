@@ -44,6 +44,7 @@ function readCached(path: string): Bundle | undefined {
 }
 
 async function buildAndCache(options: BuildOptions, path: string): Promise<Bundle> {
+  const startedMs = Date.now()
   const { outputFiles, metafile } = await build({
     ...options,
     absWorkingDir: root,
@@ -58,6 +59,12 @@ async function buildAndCache(options: BuildOptions, path: string): Promise<Bundl
     inputs: Object.fromEntries(files.map((input) => [input, stampOf(input)])),
     files: Object.fromEntries(outputFiles.map(({ path, text }) => [basename(path), text])),
   }
+
+  // If a file was saved during the build, its new stamp may not describe what esbuild has read.
+  if (files.some((input) => Math.floor(statSync(join(root, input)).mtimeMs) > startedMs)) {
+    return bundle
+  }
+
   mkdirSync(dirname(path), { recursive: true })
 
   // Another process may be using the same bundle, so replace the file atomically by renaming.

@@ -1,4 +1,4 @@
-// Builds and packs the package once, before the first test file of the Vitest project `build` runs
+// Builds and packs the package once for each run that includes the Vitest project `build`
 // (see vitest.config.ts). The tests in that project install the resulting tarball.
 
 import { spawnSync } from 'node:child_process'
@@ -59,4 +59,9 @@ export function packPackage(): PackedPackage {
 
 export default function setup(project: TestProject): void {
   project.provide('packed', packPackage())
+  project.onTestsRerun((files) => {
+    if (files.some((file) => file.project === project)) {
+      project.provide('packed', packPackage())
+    }
+  })
 }

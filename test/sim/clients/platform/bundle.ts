@@ -10,10 +10,11 @@
 import { readFileSync } from 'node:fs'
 import { relative } from 'node:path'
 import { compileFunction } from 'node:vm'
-import { build, type Plugin } from 'esbuild'
+import { build, type OutputFile, type Plugin } from 'esbuild'
 import { root, withForwardSlashes } from '../../../../scripts/paths.ts'
 import type { KeySizes } from '../../cheap-suite.ts'
 import { ModuleVariables } from './realm.ts'
+import { registerSourceMap } from './stack-traces.ts'
 
 /**
  * Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy
@@ -134,6 +135,10 @@ async function compile(entries: readonly string[], sizes: KeySizes): Promise<Ins
     stdin: { contents, resolveDir: root, loader: 'ts' },
     bundle: true,
     write: false,
+    absWorkingDir: root,
+    outfile: 'product.js',
+    sourcemap: 'external',
+    sourcesContent: false,
     format: 'iife',
     globalName: 'product',
     target: 'node24',
@@ -153,7 +158,11 @@ async function compile(entries: readonly string[], sizes: KeySizes): Promise<Ins
     plugins: [simulated(sizes)],
   })
 
-  const code = (outputFiles[0]?.text ?? '')
+  const [sourceMap, script] = outputFiles as [OutputFile, OutputFile]
+  const filename = registerSourceMap(sourceMap)
+
+  // These edits must add no lines, or the source map would be wrong.
+  const code = script.text
     .replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
     .replace(PRIVATE_FIELD, 'get "$1"() { return this.$1 } $1')
 
@@ -162,7 +171,7 @@ async function compile(entries: readonly string[], sizes: KeySizes): Promise<Ins
     const parameters = ['moduleVariables', ...Object.keys(globals)]
     const run =
       runsByParameters.get(parameters.join()) ??
-      compileFunction(`${code}\nreturn product`, parameters, { filename: 'product.js' })
+      compileFunction(`${code}\nreturn product`, parameters, { filename })
     runsByParameters.set(parameters.join(), run)
 
     const modules = new ModuleVariables()
