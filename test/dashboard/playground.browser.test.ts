@@ -105,8 +105,8 @@ describe('the playground on a local edge', () => {
     await tab.flip('Take Bob offline')
     await tab.message('Bob', 'for later').getByText('mailbox').waitFor()
     await tab.message('Ada', 'from a tunnel').waitFor()
-    expect(await tab.notes('Ada').inputValue()).toMatch(/ hers his| his hers/)
-    expect(await tab.notes('Bob').inputValue()).toBe(await tab.notes('Ada').inputValue())
+    await expect.poll(() => tab.notes('Ada').inputValue()).toMatch(/ hers his| his hers/)
+    await expect.poll(() => tab.notes('Bob').inputValue()).toBe(await tab.notes('Ada').inputValue())
   })
 
   it('keeps the users apart while two outages leave no path, and loses no edit', async () => {
@@ -120,7 +120,7 @@ describe('the playground on a local edge', () => {
     expect(await tab.notes('Bob').inputValue()).not.toContain('apart')
 
     await tab.flip('Cut off the edge')
-    expect(await tab.notes('Bob').inputValue()).toContain('apart')
+    await expect.poll(() => tab.notes('Bob').inputValue()).toContain('apart')
     await tab.message('Bob', 'when you can').waitFor()
     await tab.flip('Block the direct connection')
   })

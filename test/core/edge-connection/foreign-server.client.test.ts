@@ -130,9 +130,11 @@ describe('join', () => {
 
   it('rejects as edge-unreachable after its timeout if the edge has no rooms', async () => {
     const waypost = await openClient(await withoutRooms())
-    const beganMs = performance.now()
-    expect(await codeOf(waypost.room('lobby', { timeoutMs: 300 }).ready)).toBe('edge-unreachable')
-    expect(performance.now() - beganMs).toBeLessThan(2_000)
+    const joining = codeOf(waypost.room('lobby', { timeoutMs: 300 }).ready)
+
+    // Timers fire in order, however late a busy machine runs them.
+    const late = new Promise((resolve) => setTimeout(resolve, 2_000, 'still joining'))
+    expect(await Promise.race([joining, late])).toBe('edge-unreachable')
     expect(reportOf(waypost).rooms).toEqual([])
   })
 

@@ -67,7 +67,7 @@ describe('a client that is configured with one edge', () => {
       const heard: unknown[] = []
       bob.channel('chat').on('message', (text) => heard.push(text))
       await again.channel('chat').send('by the other edge', { to: bob.id })
-      expect(heard).toEqual(['by the other edge'])
+      await expect.poll(() => heard).toEqual(['by the other edge'])
 
       // A new client does not know about the second edge, so it cannot join.
       const stranger = await openClient(first.url)

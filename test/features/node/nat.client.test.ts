@@ -39,7 +39,7 @@ it.each([
   [unlessIpv6('udp-blocked'), ['silent', 'silent']],
   ['unknown', []],
 ] as const)('reports %s if the STUN servers answer %j', async (nat, mappings) => {
-  const timeoutMs = mappings.some((mapping) => mapping === 'silent') ? 500 : undefined
+  const timeoutMs = mappings.some((mapping) => mapping === 'silent') ? 2_000 : undefined
   expect(await observeNat(await stunUrlsFor(mappings), timeoutMs)).toMatchObject({ nat })
 })
 

@@ -185,11 +185,8 @@ describe('handles on a room', () => {
     const to = first.peers[0] as ReadyRoom['peers'][0]
     const calls = [first.channel('chat').send('bye'), first.channel('silent').request('?', { to })]
     const [codes] = await Promise.all([Promise.all(calls.map(codeOf)), first.close()])
-    expect([codes, received.mock.calls[0]?.[0], second.state]).toEqual([
-      ['none', 'closed'],
-      'bye',
-      'online',
-    ])
+    expect([codes, second.state]).toEqual([['none', 'closed'], 'online'])
+    await expect.poll(() => received.mock.calls[0]?.[0]).toBe('bye')
   })
 
   it('share our presence, which a closed handle cannot change', async () => {
