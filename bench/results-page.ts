@@ -3,7 +3,7 @@
 // `<!-- results edge: mail join -->` … `<!-- end -->`. The section `headline` also fills the chart,
 // which the README shows too.
 
-import { formatMarkdown } from '../scripts/format/markdown.ts'
+import { formatMarkdown } from '../scripts/format-markdown.ts'
 import { type Row, WAYPOST } from './benchmark.ts'
 import { type Bar, drawChart } from './chart.ts'
 import { describeGoal, isMet, ratiosTo, summarize, summarizeRatios } from './report.ts'

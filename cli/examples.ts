@@ -15,7 +15,9 @@ export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
 /** Shared files that every example needs, although its own files do not name them. */
 const ALWAYS_COPIED = ['tsconfig.json', 'palette.css']
 /** These serve only an example's installation in Waypost's repository. */
-const NEVER_COPIED = ['.npmrc', 'node_modules', 'package-lock.json']
+const NEVER_COPIED = ['.npmrc', 'node_modules', 'package-lock.json', 'tsconfig.json']
+/** Becomes the app's tsconfig.json. Under that name, editors would apply it in the repository. */
+const TSCONFIG_TEMPLATE = 'tsconfig.template.json'
 
 /**
  * Returns the text of each file of a standalone app: the example's own files, and beside them those
@@ -35,6 +37,7 @@ export function exampleFiles(example: string): ReadonlyMap<string, string> {
     const plain = text
       .replaceAll('../../shared/', '../')
       .replaceAll('../shared/', './')
+      .replace(TSCONFIG_TEMPLATE, 'tsconfig.json')
       .replace(/^.* biome-ignore .*\n/gm, '')
 
     // The shared tsconfig.json excludes the server's files. Unless the server has a tsconfig of its
@@ -52,9 +55,11 @@ function readFolder(name: string, subfolder = ''): Map<string, string> {
     .filter((entry) => !NEVER_COPIED.includes(entry.name))
     .flatMap((entry): [string, string][] => {
       const path = posix.join(subfolder, entry.name)
+      const pathInApp = path === TSCONFIG_TEMPLATE ? 'tsconfig.json' : path
+
       return entry.isDirectory()
         ? [...readFolder(name, path)]
-        : [[path, readFileSync(join(EXAMPLES_FOLDER, name, path), 'utf8')]]
+        : [[pathInApp, readFileSync(join(EXAMPLES_FOLDER, name, path), 'utf8')]]
     })
 
   return new Map(files)

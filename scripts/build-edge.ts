@@ -9,6 +9,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
+import { isolatedDeclarationSync } from 'rolldown/experimental'
 import { unstable_readConfig } from 'wrangler'
 import { BACKEND_MODULE, withoutClasses, withPrivateYjs } from '../cli/local-edge/local-edge.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
@@ -18,6 +19,7 @@ import { browserBundle } from './bundle.ts'
 import { dist, root } from './paths.ts'
 import { sourceConfig, workerBundle } from './source-edge.ts'
 
+const PUBLIC_API = 'workers/edge.ts'
 const CLASSES = 'workers/index.ts'
 const WORKER_FEATURES = 'workers/features.ts'
 const OBJECT_FEATURES = 'durable-objects/features.ts'
@@ -70,17 +72,11 @@ import * as features from 'part:${name}:${WORKER_FEATURES}'
 import { exportedFeatures } from './workers/core/enabled.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
 
-const edgeSource = (list: string) => `import { edgeWith } from './workers/mounted-edge.ts'
-import { EdgeObject } from './durable-objects/core/edge-object.ts'
-import * as features from '${list}'
-const edge = edgeWith(features, EdgeObject.features)`
-
 /** The source of each file of dist/edge. */
 const ENTRIES: Readonly<Record<string, string>> = {
   index: `export * from 'entry:objects'
 export { site } from './workers/site.ts'
-${edgeSource(`part:default:${WORKER_FEATURES}`)}
-export { edge }`,
+export { edge } from './${PUBLIC_API}'`,
   objects: objectsSource('default'),
   ...Object.fromEntries(OPTIONAL.map((name) => [`feature-${name}`, featureSource(name)])),
   /** The CLI uses this entry to check settings before a deploy. */
@@ -91,7 +87,10 @@ export { edge }`,
    * A complete edge for the CLI. It contains every feature, but enables only those listed in the
    * FEATURES setting.
    */
-  worker: `export * from './${CLASSES}'\n${edgeSource(`./${WORKER_FEATURES}`)}\nexport default edge()`,
+  worker: `export * from './${CLASSES}'
+import { edgeWith } from './workers/mounted-edge.ts'
+import * as features from './${WORKER_FEATURES}'
+export default edgeWith(features)()`,
 }
 
 const options = {
@@ -243,6 +242,10 @@ const entries: Plugin = {
       contents: ENTRIES[path] ?? '',
       resolveDir: root,
     }))
+    onResolve({ filter: /^\.\/features\.ts$/ }, ({ importer }) => {
+      const defaultFeatures = { path: `part:default:${WORKER_FEATURES}`, namespace: 'part' }
+      return importer === join(root, PUBLIC_API) ? defaultFeatures : undefined
+    })
     onResolve({ filter: /^part:/ }, ({ path }) => ({ path, namespace: 'part' }))
     onLoad({ filter: /./, namespace: 'part' }, ({ path }) => {
       const [, part = '', list = ''] = path.split(':')
@@ -262,7 +265,13 @@ ${classes.map((name) => `export declare class ${name} { private constructor() }`
 export {}
 `
 
-const declarations = (classes: readonly string[]) =>
-  `${readFileSync(join(root, 'scripts', 'edge-api.d.ts'), 'utf8').replaceAll(".ts'", ".js'")}
-export { ${classes.join(', ')} } from './objects.js'
-`
+/** tsc would also emit the declarations of the whole Worker, which the package does not need. */
+function declarations(classes: readonly string[]): string {
+  const source = readFileSync(join(root, PUBLIC_API), 'utf8')
+  const { code, errors } = isolatedDeclarationSync(PUBLIC_API, source)
+  if (errors.length > 0) {
+    throw new Error(`${PUBLIC_API}: ${errors.map(({ message }) => message).join('\n')}`)
+  }
+
+  return `${code}export { ${classes.join(', ')} } from './objects.js'\n`
+}

@@ -12,7 +12,7 @@ import { parseArgs } from 'node:util'
 import { buildEdge } from './build-edge.ts'
 import { breakdown, type Result, tables } from './cost/report.ts'
 import { type Measurement, SCENARIOS } from './cost/scenarios.ts'
-import { formatMarkdown } from './format/markdown.ts'
+import { formatMarkdown } from './format-markdown.ts'
 import { root } from './paths.ts'
 
 const { values, positionals } = parseArgs({

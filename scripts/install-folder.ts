@@ -1,4 +1,5 @@
 // Installs the packages of a folder that has its own lockfile. package-folders.ts lists them.
+// As a command, it installs the folders that are its arguments.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -54,5 +55,11 @@ function npmCi(folder: string): void {
   const result = spawnSync(command, { cwd: folder, encoding: 'utf8', shell: true })
   if (result.status !== 0) {
     throw new Error(`\`npm ci\` failed in ${folder}:\n${result.error?.message ?? result.stderr}`)
+  }
+}
+
+if (import.meta.main) {
+  for (const folder of process.argv.slice(2)) {
+    installFolder(folder)
   }
 }

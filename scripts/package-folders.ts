@@ -4,8 +4,6 @@
 
 export interface PackageFolder {
   readonly folder: string
-  /** The TypeScript projects that compile only once the folder is installed. */
-  readonly tsconfigs: readonly string[]
   /** The test files that need the folder. Vitest installs it when one of them is selected. */
   readonly tests: readonly string[]
 }
@@ -13,12 +11,10 @@ export interface PackageFolder {
 export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   {
     folder: 'bench/competitors',
-    tsconfigs: ['bench/competitors/tsconfig.json'],
     tests: ['test/features/compat/peerjs/peerjs.faults.test.ts'],
   },
   {
     folder: 'examples',
-    tsconfigs: ['examples/tsconfig.editor.json', 'examples/tsconfig.workspace.json'],
     tests: [
       'test/examples/examples.browser.test.ts',
       'test/examples/types.build.test.ts',
@@ -27,12 +23,10 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   },
   {
     folder: 'examples/nextjs',
-    tsconfigs: [],
     tests: ['test/examples/nextjs.build.test.ts'],
   },
   {
     folder: 'test/dht/ipfs',
-    tsconfigs: ['test/dht/ipfs/tsconfig.json'],
     tests: [
       'test/dht/ipfs/delegated-routing.client.test.ts',
       'test/dht/ipfs/unixfs.client.test.ts',
@@ -40,7 +34,6 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   },
   {
     folder: 'test/features/documents/editors',
-    tsconfigs: ['test/features/documents/editors/tsconfig.json'],
     tests: [
       'test/features/documents/editors/editors.browser.test.ts',
       'test/project/docs/docs-code.test.ts',

@@ -18,7 +18,8 @@ export interface EdgeOptions {
    * Default: '/edge'.
    */
   readonly path?: string
-  readonly authorize?: Authorize
+  /** This is a method, so that a hook with any type of environment fits. */
+  authorize?(...args: Parameters<Authorize>): ReturnType<Authorize>
   /** Options for individual features, keyed by feature name. */
   readonly [feature: string]: unknown
 }

@@ -10,7 +10,7 @@ export * from 'waypost/edge/objects'
 export * from 'waypost/edge/parties'
 
 export class Auction extends Server {
-  static options = { hibernate: true }
+  static override options = { hibernate: true }
 
   get #highest(): Bid {
     return this.ctx.storage.kv.get<Bid>('highest') ?? { name: 'nobody', amount: 0 }

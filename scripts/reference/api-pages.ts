@@ -8,7 +8,7 @@
 
 import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
 import { anchorsOf, codeBlock, slugOf } from '../docs/markdown.ts'
-import { formatMarkdown } from '../format/markdown.ts'
+import { formatMarkdown } from '../format-markdown.ts'
 import { exists, read } from '../repository/repository-files.ts'
 import {
   type Comment,

@@ -1,7 +1,7 @@
 // Collects everything that `npm run reference` writes.
 
 import { CONTENTS } from '../docs/contents.ts'
-import { formatMarkdown } from '../format/markdown.ts'
+import { formatMarkdown } from '../format-markdown.ts'
 import { read } from '../repository/repository-files.ts'
 import { apiPage, fileOf, introductionOf, pathOf } from './api-pages.ts'
 import { ENTRY_POINTS } from './public-api.ts'

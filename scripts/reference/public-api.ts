@@ -46,7 +46,7 @@ export const ENTRY_POINTS: Readonly<Record<string, string>> = Object.fromEntries
       }
 
       const source =
-        path === './edge' ? 'scripts/edge-api.d.ts' : types.replace(/^.\/dist\/(.+)\.d/, '$1')
+        path === './edge' ? 'workers/edge.ts' : types.replace(/^.\/dist\/(.+)\.d/, '$1')
       return [[posix.join('waypost', path), source]]
     },
   ),

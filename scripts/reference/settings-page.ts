@@ -1,7 +1,7 @@
 // Generates the page that lists the edge's settings, from their declarations.
 
 import { mapLinks } from '../docs/markdown.ts'
-import { formatMarkdown } from '../format/markdown.ts'
+import { formatMarkdown } from '../format-markdown.ts'
 import { SETTINGS } from '../wrangler-vars.ts'
 
 const SETTINGS_INTRO = `Settings go under \`[vars]\` in \`wrangler.toml\`. If one is invalid or misspelt, the commands that run or deploy the edge stop and name it. An edge

@@ -24,6 +24,8 @@ export interface Import {
 
   /** False for an import of types, and for `import()`. */
   readonly isStatic: boolean
+  /** True for `import type` and `export type`. */
+  readonly isTypeOnly: boolean
 }
 
 export interface FunctionSpan {
@@ -119,10 +121,10 @@ export const importsOf = oncePerSource((source): readonly Import[] => {
   const found: Import[] = []
   const add = (node: Node, specifier: Node | undefined): void => {
     if (specifier !== undefined && is.isStringLiteral(specifier)) {
-      const isStatic = /^(import|export) (?!type )/.test(
-        source.text.slice(node.getStart(source.tree), node.end),
-      )
-      found.push({ specifier: specifier.text, line: lineOf(source, node), isStatic })
+      const text = source.text.slice(node.getStart(source.tree), node.end)
+      const isStatic = /^(import|export) (?!type )/.test(text)
+      const isTypeOnly = /^(import|export) type /.test(text)
+      found.push({ specifier: specifier.text, line: lineOf(source, node), isStatic, isTypeOnly })
     }
   }
 

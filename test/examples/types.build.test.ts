@@ -1,5 +1,5 @@
 // Type-checks the examples that have a server, as the standalone apps that `npx waypost init`
-// creates, against the built package. `npm run typecheck` covers the pages of all examples.
+// creates, against the built package. `npm run typecheck` checks them against the sources.
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'

@@ -37,5 +37,5 @@ describe('the compiler', () => {
     run(TSC, '-p', join('generated', name)),
   )
 
-  it('accepts the tests of the recipes', () => run(TSC, '-p', 'tsconfig.tests.json'))
+  it('accepts the tests of the recipes', () => run(TSC, '-p', 'tsconfig.json'))
 })

@@ -26,7 +26,13 @@ export function featuresOf(layers: readonly string[]): readonly string[] {
  */
 export function copyWithout(features: readonly string[], layers: readonly string[]): string {
   const copy = mkdtempSync(join(tmpdir(), 'waypost-without-'))
-  for (const name of [...layers, 'protocol', 'package.json', 'tsconfig.json', 'wrangler.toml']) {
+  for (const name of [
+    ...layers,
+    'protocol',
+    'package.json',
+    'tsconfig.base.json',
+    'wrangler.toml',
+  ]) {
     cpSync(join(root, name), join(copy, name), { recursive: true })
   }
 

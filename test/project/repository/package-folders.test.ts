@@ -11,9 +11,9 @@ import { PACKAGE_FOLDERS } from '../../../scripts/package-folders.ts'
 import { root } from '../../../scripts/paths.ts'
 import { exists, read, readJson } from '../../../scripts/repository/repository-files.ts'
 
-describe.each(PACKAGE_FOLDERS)('$folder', ({ folder, tests, tsconfigs }) => {
+describe.each(PACKAGE_FOLDERS)('$folder', ({ folder, tests }) => {
   it('is listed with files that exist', () => {
-    expect([...tests, ...tsconfigs].filter((path) => !exists(path))).toEqual([])
+    expect(tests.filter((path) => !exists(path))).toEqual([])
   })
 
   it('pins the same versions as its lockfile, the root and the examples', () => {

@@ -76,9 +76,9 @@ const NODE_PACKAGES = ['node:', 'node-datachannel', 'multicast-dns', '@silentbot
 
 const REACT_FILE = /^client\/(?:react\.ts$|features\/react\/|experimental\/react-hooks\/)/
 
-// This is the only file that may import both the Worker and the Durable Objects, because wrangler
-// requires the entry file to export the object classes.
-const WORKER_ENTRY = 'workers/index.ts'
+// Only these files of the Worker may import more than types from the Durable Objects. wrangler
+// requires the entry file to export the object classes, and `edge()` passes its options on to them.
+const WORKER_ENTRIES = ['workers/index.ts', 'workers/edge.ts']
 
 function isAllowedPackage(specifier: string, packages: readonly string[]): boolean {
   return packages.some((name) =>
@@ -101,7 +101,7 @@ export const imports: Rule = (sources) =>
       return []
     }
 
-    return importsOf(source).flatMap(({ specifier, line }) => {
+    return importsOf(source).flatMap(({ specifier, line, isTypeOnly }) => {
       const target = targetOf(source, specifier)
       if (target === undefined) {
         if (isAllowedPackage(specifier, reach.packages)) {
@@ -140,7 +140,9 @@ export const imports: Rule = (sources) =>
         return []
       }
 
-      if (source.path === WORKER_ENTRY && targetArea === 'durable-objects') {
+      // The Worker derives the types of its stubs from the objects' classes.
+      const isWorkerToObject = area === 'workers' && targetArea === 'durable-objects'
+      if (isWorkerToObject && (isTypeOnly || WORKER_ENTRIES.includes(source.path))) {
         return []
       }
 

@@ -5,7 +5,7 @@
  * An allow-list (`only`), a deny-list whose entries start with `!` (`except`), or an empty list
  * that allows everything (`any`).
  */
-interface FilterList {
+export interface FilterList {
   readonly kind: 'any' | 'only' | 'except'
   readonly names: ReadonlySet<string>
 }

@@ -1,7 +1,11 @@
-// The types of `waypost/edge`, which mounts the edge in your own Worker. They avoid Cloudflare's
-// types, so that they also compile in projects that use the DOM types.
+// The entry point `waypost/edge`, which mounts the edge in your own Worker. Its types avoid
+// Cloudflare's, so that they also compile in projects that use the DOM types.
 
+import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { Access, AccessRequest } from '../protocol/core/access/access.ts'
+// The build leaves the optional features out of this list, since each has its own entry point.
+import * as features from './features.ts'
+import { edgeWith } from './mounted-edge.ts'
 
 export type { Access }
 
@@ -50,7 +54,7 @@ export interface EdgeOptions<Env = unknown> {
  *   },
  * }
  */
-export declare function edge<Env = unknown>(
+export function edge<Env = unknown>(
   options?: EdgeOptions<Env>,
 ): {
   fetch(
@@ -58,4 +62,6 @@ export declare function edge<Env = unknown>(
     env: Env,
     context: { waitUntil(promise: Promise<unknown>): void },
   ): Promise<Response>
+} {
+  return edgeWith(features, EdgeObject.features)({ ...options })
 }
