@@ -118,10 +118,16 @@ function countSocketBytes(): void {
 }
 
 /** Opens a writer and a reader for each library, on this machine and without TLS. */
-async function openPairs(stack: AsyncDisposableStack) {
-  installFolder('bench/competitors')
-  const site = stack.use(await serveSite(LIBRARIES.map((library) => pageOf('document', library))))
-  const ports = await byName(LIBRARIES, async (library) => {
+export async function openPairs<Library extends (typeof LIBRARIES)[number]>(
+  stack: AsyncDisposableStack,
+  libraries: readonly Library[],
+) {
+  if (libraries.some((library) => library !== WAYPOST)) {
+    installFolder('bench/competitors')
+  }
+
+  const site = stack.use(await serveSite(libraries.map((library) => pageOf('document', library))))
+  const ports = await byName(libraries, async (library) => {
     return library === WAYPOST
       ? stack.use(await startEdgeForPages()).port
       : startCompetitor(stack, library)
@@ -129,7 +135,7 @@ async function openPairs(stack: AsyncDisposableStack) {
 
   progress.show('opening the documents')
   const newPage = await openBrowser(stack)
-  return byName(LIBRARIES, async (library) => {
+  return byName(libraries, async (library) => {
     const [writer, reader] = [await newPage(), await newPage()]
     await reader.addInitScript(countSocketBytes)
 
@@ -147,7 +153,7 @@ export const typing: Benchmark = {
   name: 'typing',
   async run({ rounds }) {
     await using stack = new AsyncDisposableStack()
-    const pairs = await openPairs(stack)
+    const pairs = await openPairs(stack, LIBRARIES)
     progress.show('warming up')
     await byName(LIBRARIES, (library) => call(pairs[library].writer, 'type', rounds * 50, 15))
     await call(pairs[WAYPOST].reader, 'saved')
@@ -280,7 +286,7 @@ export const reopening: Benchmark = {
 
 /** Measures what each library's page loads, including Yjs. */
 export async function measureDocumentScripts(stack: AsyncDisposableStack): Promise<Row> {
-  const pairs = await openPairs(stack)
+  const pairs = await openPairs(stack, LIBRARIES)
   await sleep(SCRIPT_COUNTED_MS)
 
   return {

@@ -20,6 +20,8 @@ interface File {
   readonly gzipBytes: number
 }
 
+export type Script = Pick<Rolldown.OutputChunk, 'code' | 'map'>
+
 export interface Site extends Disposable {
   readonly port: number
 }
@@ -29,6 +31,7 @@ const buildPackage = cached(() => writePackageScripts(PACKAGE))
 /** The scripts that each page needs before it can run, by the page's name. */
 const entries = new Map<string, readonly string[]>()
 const files = new Map<string, File>()
+const scripts = new Map<string, Script>()
 
 function add(path: string, type: string, text: string): void {
   files.set(path, { type, brotli: brotliCompressSync(text), gzipBytes: gzipSync(text).length })
@@ -55,14 +58,15 @@ async function buildPage(page: string): Promise<void> {
       dedupe: ['lib0', 'y-protocols'],
       alias: [{ find: /^\.\.\/\.\.\/(client\/.*)\.ts$/, replacement: `${PACKAGE}/$1.js` }],
     },
-    build: { write: false, rolldownOptions: { input: sourceOf(page) } },
+    build: { write: false, sourcemap: 'hidden', rolldownOptions: { input: sourceOf(page) } },
   })) as Rolldown.RolldownOutput
 
   const chunks = new Map(
     output.flatMap((each) => (each.type === 'chunk' ? [[each.fileName, each]] : [])),
   )
-  for (const [name, { code }] of chunks) {
+  for (const [name, { code, map }] of chunks) {
     add(`/${page}/${name}`, 'text/javascript', code)
+    scripts.set(`/${page}/${name}`, { code, map })
   }
 
   // As in the HTML that Vite writes, the page preloads everything that its entry imports
@@ -135,10 +139,18 @@ export async function serveSite(pages: readonly string[]): Promise<Site> {
 /** A page's scripts are counted after this long, so that those which load later are included. */
 export const SCRIPT_COUNTED_MS = 10_000
 
-/** Returns the gzipped bytes of all scripts that the page has loaded. */
-export async function loadedBytes(page: Page): Promise<number> {
+async function loadedPaths(page: Page): Promise<string[]> {
   const urls = await page.evaluate(() => {
     return performance.getEntriesByType('resource').map(({ name }) => name)
   })
-  return [...new Set(urls)].reduce((sum, url) => sum + gzipBytesOf(new URL(url).pathname), 0)
+  return [...new Set(urls)].map((url) => new URL(url).pathname)
+}
+
+export async function loadedScripts(page: Page): Promise<Script[]> {
+  return (await loadedPaths(page)).flatMap((path) => scripts.get(path) ?? [])
+}
+
+/** Returns the gzipped bytes of all scripts that the page has loaded. */
+export async function loadedBytes(page: Page): Promise<number> {
+  return (await loadedPaths(page)).reduce((sum, path) => sum + gzipBytesOf(path), 0)
 }

@@ -64,9 +64,12 @@ const omitFieldDeclarations: Plugin = {
     visitor.visit(parseSync(fileName, code).program)
 
     // Removing the last one first keeps the offsets of the others valid.
-    return fields
+    const withoutFields = fields
       .filter(({ key, value, computed }) => key.type === 'Identifier' && !value && !computed)
       .reduceRight((text, { start, end }) => text.slice(0, start) + text.slice(end), code)
+
+    // Each field leaves an empty line behind, so the source map stays valid.
+    return { code: withoutFields, map: null }
   },
 }
 
@@ -130,6 +133,8 @@ export interface ClientBundleOptions {
    */
   readonly use: 'page' | 'package'
   readonly plugins?: readonly Plugin[]
+  /** Gives each chunk a `map`, without changing its code. */
+  readonly withSourceMaps?: boolean
 }
 
 export async function bundleClient({
@@ -137,6 +142,7 @@ export async function bundleClient({
   chunkNames,
   use,
   plugins = [],
+  withSourceMaps = false,
 }: ClientBundleOptions): Promise<readonly OutputChunk[]> {
   const isPage = use === 'page'
 
@@ -154,6 +160,7 @@ export async function bundleClient({
 
   const { output } = await bundle.generate({
     format: 'es',
+    sourcemap: withSourceMaps && 'hidden',
     minify: isPage ? true : FOLD_CONSTANTS,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,

@@ -29,9 +29,9 @@ const ENTRIES = [...Object.values(manifest.exports), ...Object.values(manifest.b
 const isWebWorker = (name: string) => name.endsWith('/worker')
 
 /** Returns all files except the Web Workers. */
-export function bundlePackage(): Promise<readonly OutputChunk[]> {
+export function bundlePackage({ withSourceMaps = false } = {}): Promise<readonly OutputChunk[]> {
   const entries = Object.fromEntries(ENTRIES.filter(([name]) => !isWebWorker(name)))
-  return bundleClient({ entries, chunkNames: 'chunks/[name].js', use: 'package' })
+  return bundleClient({ entries, chunkNames: 'chunks/[name].js', use: 'package', withSourceMaps })
 }
 
 export async function writePackageScripts(folder: string): Promise<void> {

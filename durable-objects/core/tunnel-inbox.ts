@@ -6,7 +6,7 @@ import { answerClose, sendTo } from './sockets/websocket.ts'
 
 export class TunnelInbox extends EdgeObject<unknown> {
   /** Called once, by the Worker that holds the tunnel. */
-  override fetch(): Response {
+  override fetch(_request: Request): Response {
     const { 0: client, 1: server } = new WebSocketPair()
     this.ctx.acceptWebSocket(server)
     return new Response(null, { status: 101, webSocket: client })

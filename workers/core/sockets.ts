@@ -2,6 +2,7 @@
 // Object. On a closed edge, a socket of Waypost's own clients stays open only while its lease is
 // valid, so each of their routes comes with a second one that renews the lease.
 
+import type { CompatObject } from '../../durable-objects/core/compat/compat-object.ts'
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { OBJECT_FULL_STATUS, setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
@@ -18,6 +19,7 @@ import type {
   Namespace,
   Route,
   Routes,
+  Stub,
 } from './feature.ts'
 import { refuse } from './refusal.ts'
 import * as s from './schema.ts'
@@ -160,7 +162,7 @@ export function leaseRoute(socketRoute: SocketParameters, findObject: FindObject
 
 // The features that serve clients such as PeerJS and y-websocket are in workers/features/compat.
 
-export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
+export type CompatObjects = Namespace<Stub<CompatObject>>
 
 interface Bindings extends Env {
   readonly [COMPAT_BINDING]: CompatObjects

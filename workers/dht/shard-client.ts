@@ -4,8 +4,8 @@
 // `RegionQuery` and `ShardQuery` decide which shards to call, and do no I/O. This file makes their
 // calls in rounds and feeds the answers back, until every request has its answer.
 
+import type { DhtShard } from '../../durable-objects/dht/index.ts'
 import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
@@ -21,17 +21,12 @@ import {
   type ShardRequest,
 } from '../../protocol/dht/types.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
-import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
+import type { EdgeContext, Env, Namespace, Stub } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 import { getRequestRegion } from '../routing/region.ts'
 
-interface ShardStub {
-  /** Resolves to one answer per request, in the same order. */
-  execute(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]>
-}
-
-export type ShardNamespace = Namespace<ShardStub>
+export type ShardNamespace = Namespace<Stub<DhtShard>>
 
 interface Bindings extends Env {
   readonly SHARDS: ShardNamespace

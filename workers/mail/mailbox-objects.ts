@@ -1,92 +1,28 @@
-// The Worker's view of the mailboxes' Durable Objects (durable-objects/mail/relay-mailbox.ts): what
-// it can call, which object a request means, and who may make that request.
+// The Worker's view of the mailboxes' Durable Objects: which object a request means, and who may
+// make that request.
 //
 // A mailbox's id is the peer id of its owner, which all of a user's devices share. The object in
 // slot 0 also stores the device table, and handles the requests that name no device.
 
+import type { RelayMailbox } from '../../durable-objects/mail/index.ts'
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   activeDevices,
-  type DeviceRemoval,
-  type DeviceRequest,
   type DeviceSummary,
-  type DeviceTable,
-  type Enrolment,
   type StoredDevice,
 } from '../../protocol/mail/mailbox/devices.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
-import type {
-  AccessRules,
-  PrekeyDraw,
-  PrekeyDrawResult,
-} from '../../protocol/mail/mailbox/owner-store.ts'
-import type { BatchOutcome, Page, PutContext } from '../../protocol/mail/mailbox/types.ts'
-import type { Subscription } from '../../protocol/mail/push.ts'
 import { hash } from '../core/edge-keys.ts'
-import type { EdgeContext, Env, LeaseStub, Namespace, PeerRule, Route } from '../core/feature.ts'
+import type { EdgeContext, Env, Namespace, PeerRule, Route, Stub } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
-/** The methods of the mailbox object that the Worker calls. */
-export interface MailboxStub extends LeaseStub {
-  fetch(request: Request): Promise<Response>
-
-  // ---- envelopes
-  /** Verifies a batch of envelopes, and stores as many of them as it can, in order. */
-  put(batch: Uint8Array, context: PutContext, payer: Payer): Promise<BatchOutcome>
-  /** Returns undefined if the cursor is invalid. */
-  page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
-  /** Returns how many envelopes were deleted, or undefined if storage failed. */
-  deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
-
-  // ---- prekeys and access
-  /** Stores the owner's prekeys. Returns how many one-time prekeys the mailbox now has. */
-  publish(publication: Uint8Array, payer: Payer): Promise<number>
-  /** Hands out prekeys. Returns undefined if the mailbox does not exist. */
-  draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
-  deletePrekeysAndPush(): Promise<void>
-  setAccess(rules: AccessRules, payer: Payer): Promise<void>
-  /** True if the owner has opened the mailbox, and the identity has not been replaced since. */
-  acceptsMail(): Promise<boolean>
-
-  // ---- the device that owns this mailbox
-  isOwnerOffline(): Promise<boolean>
-  /** Passes a frame on to the owner, if it is connected. */
-  announce(frame: Uint8Array): Promise<void>
-  /** Stores the owner's Web Push subscription, or deletes it. */
-  subscribe(subscription: Subscription | null): Promise<void>
-  /** Closes the owner's socket, and deletes the envelopes and prekeys. */
-  vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): Promise<void>
-  /**
-   * Empties the mailbox for a new device that takes it over from another. A repeated call with the
-   * same enrolment time does nothing, so that it does not delete the new device's own mail.
-   */
-  clearFor(enrolledAtMs: number): Promise<void>
-  /** Closes the owner's socket, and leaves the object as if it had never been used. */
-  erase(): Promise<void>
-
-  // ---- the device table, which only the mailbox in slot 0 has
-  deviceTable(): Promise<DeviceTable>
-  /** Returns the device table's devices, by slot. */
-  devices(): Promise<readonly StoredDevice[]>
-  /** Returns the part of the device table that senders are told about. */
-  listing(): Promise<DeviceSummary>
-  addDevice(request: DeviceRequest, payer: Payer): Promise<Enrolment>
-  /** Returns the slot that the device had, if any. */
-  removeDevice(removal: DeviceRemoval): Promise<number | undefined>
-  /** Records that `clearFor` has succeeded for this device. */
-  markCleared(device: string): Promise<void>
-  /** Records envelopes that a device could not decrypt, for their senders to see. */
-  noteUnreadable(ids: readonly string[], payer: Payer): Promise<void>
-  /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
-  prepareForFirstDevice(): Promise<void>
-}
+export type MailboxStub = Stub<RelayMailbox>
 
 interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>

@@ -2,6 +2,7 @@
 // use exactly as they would use the real ones. Every call on their stubs goes through the circuit
 // breakers, has a timeout, is counted, and becomes a span if the request is traced.
 
+import type { EdgeObject } from '../../durable-objects/core/edge-object.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import {
@@ -14,7 +15,7 @@ import {
   CLASS_CALLS_MIN,
 } from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { TRACE_HEADER } from '../../protocol/core/edge/trace.ts'
-import type { Env, Namespace } from '../core/feature.ts'
+import type { Env, Namespace, Stub } from '../core/feature.ts'
 import {
   countCall,
   counters,
@@ -120,9 +121,7 @@ interface Reply {
 type Method = (...args: readonly unknown[]) => Promise<unknown>
 
 /** Every object inherits `timed` from `EdgeObject`. It calls a method and reports its timing. */
-interface TimedStub {
-  timed(method: string, args: readonly unknown[]): Promise<ObjectTiming & { answer: unknown }>
-}
+type TimedStub = Stub<EdgeObject<unknown>>
 
 /** Makes one call to an object, unless its circuit breaker is open, and records the outcome. */
 async function meteredCall(

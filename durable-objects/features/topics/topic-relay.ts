@@ -75,9 +75,7 @@ interface TopicRelayEnv extends PassSecrets, SocketSettings, MetricsEnv {
 }
 
 /** Another relay object of this topic. */
-interface RelayStub {
-  relay(call: RelayCall): Promise<Tally>
-}
+type RelayStub = Pick<TopicRelay, 'relay'>
 
 const TREE_KEY = 'tree'
 

@@ -391,6 +391,11 @@ const PASSED: readonly Case[] = [
   },
   {
     rule: 'imports',
+    what: "a route importing an object's type",
+    files: { 'workers/rooms.ts': `import type { A } from '../durable-objects/a.ts'` },
+  },
+  {
+    rule: 'imports',
     what: 'the entry naming an object class',
     files: { 'workers/index.ts': `export { A } from '../durable-objects/a.ts'` },
   },

@@ -2,6 +2,7 @@
 // admits a peer just as it would to the room, and connects it to the room's *log*, the Durable
 // Object that orders proposals and stores decisions.
 
+import type { AgreementLog } from '../../../durable-objects/experimental/agreement/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
@@ -16,14 +17,12 @@ import {
 } from '../../../protocol/experimental/agreement/settings.ts'
 import { getAddressOrPrefix } from '../../core/client-address.ts'
 import { keyedHash } from '../../core/edge-keys.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Env, Namespace, Stub } from '../../core/feature.ts'
 import { refuseUpgrade } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 import { socketRequest, socketRoute } from '../../core/sockets.ts'
 
-interface LogStub extends RoomStub {
-  erase(): Promise<void>
-}
+type LogStub = Stub<AgreementLog>
 
 interface Bindings extends Env, RoomLists {
   readonly AGREEMENT_LOGS: Namespace<LogStub>

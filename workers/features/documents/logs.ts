@@ -1,33 +1,19 @@
 // Finds the Durable Object that stores a document, which is called its log.
 
-import type { Lease } from '../../../protocol/core/access/lease.ts'
+import type { DocumentLog } from '../../../durable-objects/features/documents/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   CATALOGUE_SALT,
   documentId,
 } from '../../../protocol/features/documents/crypto/document-id.ts'
-import type { Share } from '../../../protocol/features/documents/shares.ts'
 import { hash } from '../../core/edge-keys.ts'
-import type { EdgeContext, Env, Namespace, RoomStub } from '../../core/feature.ts'
+import type { EdgeContext, Env, Namespace, Stub } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 
-/** The methods of durable-objects/features/documents/document-log.ts that the routes call. */
-export interface LogStub extends RoomStub {
-  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean>
-  attachmentStatus(id: string): Promise<'known' | 'unknown' | 'no-document'>
-  adoptAttachment(id: string): Promise<boolean>
-  detachAttachment(id: string): Promise<void>
-  rememberAttachment(id: string): Promise<void>
-  deleteAttachment(id: string): Promise<void>
-  mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
-  putShare(share: Share, payer: Payer): Promise<boolean>
-  deleteShares(document: string, sender?: string): Promise<void>
-  erase(): Promise<void>
-}
+export type LogStub = Stub<DocumentLog>
 
 interface Bindings extends Env {
   readonly DOCUMENT_LOGS: Namespace<LogStub>

@@ -1,5 +1,6 @@
 // Calls the backend's Durable Object, of which each network has one.
 
+import type { BackendMember } from '../../../durable-objects/features/server/index.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import {
   decodeJobResult,
@@ -8,10 +9,10 @@ import {
   type JobName,
   type JobResult,
 } from '../../../protocol/features/server/jobs.ts'
-import type { EdgeContext, Env, Namespace } from '../../core/feature.ts'
+import type { EdgeContext, Env, Namespace, Stub } from '../../core/feature.ts'
 
 interface BackendEnv extends Env {
-  readonly BACKENDS: Namespace<{ run(job: Uint8Array): Promise<Uint8Array<ArrayBuffer>> }>
+  readonly BACKENDS: Namespace<Stub<BackendMember>>
 }
 
 /**

@@ -2,6 +2,7 @@
 // subscriber just as it admits a room member, and then finds a relay object with spare capacity.
 // Operators can also list the largest topics, as their roots last reported them.
 
+import type { TopicRelay } from '../../../durable-objects/features/topics/index.ts'
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { METRICS_SERVICE, type SourceService } from '../../../protocol/core/edge/metrics.ts'
@@ -19,20 +20,13 @@ import {
 import type { Redirect } from '../../../protocol/features/topics/relay/tree.ts'
 import type { NewSubscriber } from '../../../protocol/features/topics/relay/types.ts'
 import { TOPICS_LISTED_MAX } from '../../../protocol/features/topics/summary.ts'
-import type {
-  EdgeContext,
-  EdgeFeature,
-  Env,
-  Namespace,
-  RoomStub,
-  Route,
-} from '../../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Env, Namespace, Route, Stub } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 import { socketRequest, socketRoute } from '../../core/sockets.ts'
 import { getRequestRegion } from '../../routing/region.ts'
 
 interface Bindings extends Env {
-  readonly TOPIC_RELAYS: Namespace<RoomStub>
+  readonly TOPIC_RELAYS: Namespace<Stub<TopicRelay>>
 }
 
 /**
@@ -129,7 +123,7 @@ function readTopic(c: EdgeContext): TopicAddress {
   }
 }
 
-function getRelay(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
+function getRelay(c: EdgeContext, topic: TopicAddress, node: string): Stub<TopicRelay> {
   const locationHint = regionOfNode(node)
   return (c.env as Bindings).TOPIC_RELAYS.getByName(
     relayObjectName(topic, node),
@@ -141,7 +135,7 @@ function getRelay(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
  * `socketRoute` also adds a route at which a subscriber renews its lease. That request must reach
  * the object with the socket, whose node begins the lease's id.
  */
-function findRelayOfLease(c: EdgeContext): RoomStub | undefined {
+function findRelayOfLease(c: EdgeContext): Stub<TopicRelay> | undefined {
   const [node = ''] = (c.req.query('lease') ?? '').split(':')
   return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
 }
