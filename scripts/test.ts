@@ -12,8 +12,8 @@ import { promisify } from 'node:util'
 import { parseCLI } from 'vitest/node'
 
 const OWN_FLAGS = ['--integration', '--all', '--strict']
-const PRODUCT_CHECKS = ['npm run typecheck -- --product']
-const ALL_CHECKS = ['npm run typecheck -- --all', 'npm run lint']
+const PRODUCT_CHECKS = ['tsc -b tsconfig.product.json']
+const ALL_CHECKS = ['npm run typecheck', 'npm run lint']
 
 const has = (flag: string) => process.argv.includes(`--${flag}`)
 const args = process.argv.slice(2).filter((word) => !OWN_FLAGS.includes(word))

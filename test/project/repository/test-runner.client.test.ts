@@ -55,13 +55,18 @@ it('names what failed, crashed or was skipped, and shows only the output of fail
   expect(stdout).not.toMatch(/noise|hook.test.js: suite > never runs/)
 
   const report = JSON.parse(readFileSync(join(folder, 'dist/test-report.json'), 'utf8'))
-  expect(report).toMatchObject(Object.keys(FIXTURES).map(() => ({ durationMs: expect.any(Number) })))
+  expect(report).toMatchObject(
+    Object.keys(FIXTURES).map(() => ({ durationMs: expect.any(Number) })),
+  )
 })
 
 it('fails every skip in strict mode, except those that are declared optional', () => {
   expect(npmTest('--strict', 'skipping')).toMatchObject({
     status: 1,
-    failures: ['skipping.test.js: TURN > relays (skipped)', 'skipping.test.js: unexplained (skipped)'],
+    failures: [
+      'skipping.test.js: TURN > relays (skipped)',
+      'skipping.test.js: unexplained (skipped)',
+    ],
   })
 })
 
