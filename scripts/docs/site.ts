@@ -214,7 +214,7 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
     })),
   }))
 
-  files.set('site.json', JSON.stringify({ sidebar, repositoryUrl: repository?.url }))
+  files.set('site.json', JSON.stringify({ sidebar, repositoryUrl: repository?.url ?? '' }))
   files.set('public/llms.txt', llmsIndex(sections, `${(base ?? '').replace(/\/$/, '')}/`))
   files.set('public/icon.svg', read('dashboard/icon.svg'))
 

@@ -12,7 +12,11 @@ async function openPage(form: FormData) {
   redirect(teamPath(`${form.get('name')}`.trim()))
 }
 
-export default async function Home({ searchParams }: PageProps<'/'>) {
+interface Props {
+  searchParams: Promise<Record<string, string | string[] | undefined>>
+}
+
+export default async function Home({ searchParams }: Props) {
   const login = await getLogin()
   if (login === null) {
     return null

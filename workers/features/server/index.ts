@@ -180,7 +180,7 @@ const routes: Routes = {
     responses: { 200: s.bytes("The job's result or error, in CBOR") },
     async handler(c) {
       const outcome = await forwardJob(c, c.get('bodyBytes'))
-      return c.body(outcome, 200, { 'Content-Type': s.OCTETS })
+      return c.body(outcome as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
     },
   },
 }

@@ -19,7 +19,7 @@ interface BackendEnv extends Env {
  * Passes an encoded job to the object, and resolves to its encoded outcome. A job waits for other
  * objects and for peers, so the usual timeout and circuit breaker of a call do not apply.
  */
-export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array<ArrayBuffer>> {
+export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array> {
   const { BACKENDS } = c.get('unguardedEnv') as BackendEnv
   return BACKENDS.getByName(roomObjectName(c.get('network'), 'backend')).run(job)
 }
