@@ -1,5 +1,6 @@
 // Calls the backend's Durable Object, of which each network has one.
 
+import type { BackendMember } from '../../../durable-objects/features/server/index.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import {
   decodeJobResult,
@@ -8,17 +9,17 @@ import {
   type JobName,
   type JobResult,
 } from '../../../protocol/features/server/jobs.ts'
-import type { EdgeContext, Env, Namespace } from '../../core/feature.ts'
+import type { EdgeContext, Env, Namespace, Stub } from '../../core/feature.ts'
 
 interface BackendEnv extends Env {
-  readonly BACKENDS: Namespace<{ run(job: Uint8Array): Promise<Uint8Array<ArrayBuffer>> }>
+  readonly BACKENDS: Namespace<Stub<BackendMember>>
 }
 
 /**
  * Passes an encoded job to the object, and resolves to its encoded outcome. A job waits for other
  * objects and for peers, so the usual timeout and circuit breaker of a call do not apply.
  */
-export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array<ArrayBuffer>> {
+export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array> {
   const { BACKENDS } = c.get('unguardedEnv') as BackendEnv
   return BACKENDS.getByName(roomObjectName(c.get('network'), 'backend')).run(job)
 }
