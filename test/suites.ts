@@ -30,7 +30,7 @@ const LONGER = [
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
   'contract/{durability,readiness,devices,outcomes}.sim',
-  'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
+  'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',
   'dag/dag.sim',
   'dht/{mesh.sim,discovery}',
   'documents/{checkpoints,hostile-members,offline-attachments,presence}.sim',
@@ -47,7 +47,7 @@ const LONGER = [
 
   // Rooms and links.
   '{broadcasts.sim,host.sim,send-queue,server/invariants}',
-  '{crowded-room,extra-connections,link-lifetime}.sim',
+  '{crowded-room,extra-connections,hostile-member,link-lifetime}.sim',
 ]
 
 /** The tests with real parts that `npm test` runs. */
