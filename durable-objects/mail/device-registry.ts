@@ -8,16 +8,19 @@
 
 import { MAIL_UNREADABLE_IDS_MAX } from '../../protocol/mail/limits.ts'
 import {
+  activeDevices,
   type DeviceRemoval,
   type DeviceRequest,
   type DeviceSummary,
   type DeviceTable,
+  devicesWithMail,
   EMPTY_DEVICE_TABLE,
   type Enrolment,
   enrolDevice,
   markMailboxCleared,
   removeDevice,
   unremovedDevices,
+  usesMailbox,
 } from '../../protocol/mail/mailbox/devices.ts'
 
 const TABLE_KEY = 'roster'
@@ -49,14 +52,21 @@ export class DeviceRegistry {
   }
 
   /** Everything that senders are told about the identity. */
-  get listing(): DeviceSummary {
-    const { devices, removedAtMs } = this.table
-    return { devices, removedAtMs, unreadable: this.#kv.get<string[]>(UNREADABLE_KEY) ?? [] }
+  listing(firstMailbox: { readonly hasPrekeys: boolean }): DeviceSummary {
+    const { table } = this
+    const { devices, removedAtMs } = table
+    const activeIds = activeDevices(devicesWithMail(table, firstMailbox, Date.now()))
+
+    return { devices, activeIds, removedAtMs, unreadable: this.#unreadable }
+  }
+
+  get #unreadable(): string[] {
+    return this.#kv.get<string[]>(UNREADABLE_KEY) ?? []
   }
 
   /** Records the ids of envelopes that one of the devices could not decrypt. */
   addUnreadable(ids: readonly string[]): void {
-    const all = [...this.listing.unreadable, ...ids]
+    const all = [...this.#unreadable, ...ids]
     this.#kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_IDS_MAX))
   }
 
@@ -100,11 +110,11 @@ export class DeviceRegistry {
     this.#kv.put(TABLE_KEY, markMailboxCleared(this.table, id))
   }
 
-  /** Removes a device and stores its tombstone. Returns its slot, if it had one. */
+  /** Removes a device and stores its tombstone. Returns the slot to vacate, if any. */
   remove(removal: DeviceRemoval): number | undefined {
     const { id, removedBy } = removal
     const { table } = this
-    const slot = table.devices.findIndex((device) => device.id === id)
+    const slot = table.devices.findIndex((device) => device.id === id && usesMailbox(table, device))
     const key = REMOVED_PREFIX + id
 
     // A tombstone that outlives the mailbox must not be overwritten by one that does not, as would

@@ -563,7 +563,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Returns everything that senders are told about the identity. */
   listing() {
-    return this.#deviceRegistry.listing
+    const hasPrekeys = this.#ownerStore.newestHead() !== undefined
+    return this.#deviceRegistry.listing({ hasPrekeys })
   }
 
   /** Enrols a device, or updates when it was last seen. Rejects if a new one cannot be paid for. */
@@ -595,10 +596,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     // Removing a device ends the login that its entry records, so the entry must have the current
     // login even if the payer cannot afford the update. A known device must always be able to read
     // its mail, so if the budget is used up, we only skip the update of its last-seen time.
-    return isUpdatePaid || hasNewLogin ? registry.enrol(request) : preview
+    const mustUpdate = hasNewLogin || preview.isNewToMail
+    return isUpdatePaid || mustUpdate ? registry.enrol(request) : preview
   }
 
-  /** Returns the slot that the device had, if any. */
+  /** Returns the slot to vacate, if the device has used a mailbox. */
   removeDevice(removal: DeviceRemoval): number | undefined {
     return this.#exists ? this.#deviceRegistry.remove(removal) : undefined
   }

@@ -4,6 +4,7 @@
 // A message goes to the outbox, and from there to the recipient's mailboxes, even if the recipient
 // is online. It takes a link only if it cannot be mailed: it is meant for a single tab or is too
 // large, the recipient does not run mail or has never had a mailbox, or our storage has failed.
+// Mail that can wait for a user's next login also waits for a page that runs mail.
 //
 // A call's timeout limits only how long the caller waits. The message stays on its way, and a later
 // failure is reported as a receipt. So each failure reaches the application in exactly one form.
@@ -25,6 +26,7 @@ export interface MessageSummary {
   readonly userId: string | undefined
   readonly channel: string
   readonly bytes: number
+  readonly keepForNextLogin?: boolean
 }
 
 /** Tells the application what has become of a message. */
@@ -46,7 +48,7 @@ export interface PeerView<Endpoint> {
   findEndpoint(message: MessageSummary): Endpoint | undefined
   /** True if the endpoint does not run mail, as is the case without a persistent identity. */
   lacksMail(endpoint: Endpoint): boolean
-  /** True if the edge has said that the peer has never had a device. */
+  /** True if the edge has said that the peer has never had a device with mail. */
   lacksMailbox(peer: PeerId): boolean
 }
 
@@ -154,7 +156,7 @@ export class RoutingMachine<Endpoint>
         this.#effects.push({ kind: 'cancelMail', id: input.id })
         return this.#failAndReport(input.id, input.error)
       case 'peerLacksMail':
-        return this.#divertToLink(input.peer, (endpoint) => this.#peers.lacksMail(endpoint))
+        return this.#divertToLink(input.peer, (message, tab) => !this.#canMailTo(message, tab))
       case 'storageFailed':
         return this.#handleStorageFailure(input.failure)
       case 'leaderChanged':
@@ -207,7 +209,13 @@ export class RoutingMachine<Endpoint>
 
   #canMail(message: MessageSummary, endpoint: Endpoint): boolean {
     const hasStorage = this.#storageFailure === undefined
-    return fitsMailbox(message) && hasStorage && !this.#peers.lacksMail(endpoint)
+    return fitsMailbox(message) && hasStorage && this.#canMailTo(message, endpoint)
+  }
+
+  /** A user's page without mail would acknowledge a message that their inbox then never shows. */
+  #canMailTo({ userId, keepForNextLogin }: MessageSummary, endpoint: Endpoint): boolean {
+    const canWaitForUser = userId !== undefined && keepForNextLogin
+    return canWaitForUser || !this.#peers.lacksMail(endpoint)
   }
 
   #mailOrFail(pending: Pending): void {
@@ -229,15 +237,15 @@ export class RoutingMachine<Endpoint>
     this.#effects.push({ kind: 'sendByLink', id: pending.message.id, endpoint })
   }
 
-  /** Takes the messages to a peer back from the outbox, if we have a link that we trust. */
-  #divertToLink(peer: PeerId, isTrusted: (endpoint: Endpoint) => boolean): void {
+  /** Takes the messages to a peer back from the outbox, if they should take our link to it. */
+  #divertToLink(peer: PeerId, takesLink: (message: MessageSummary, endpoint: Endpoint) => boolean): void {
     for (const pending of this.#pending.values()) {
       if (pending.route !== 'outbox' || pending.message.to !== peer) {
         continue
       }
 
       const endpoint = this.#peers.findEndpoint(pending.message)
-      if (endpoint !== undefined && isTrusted(endpoint)) {
+      if (endpoint !== undefined && takesLink(pending.message, endpoint)) {
         this.#effects.push({ kind: 'cancelMail', id: pending.message.id })
         this.#sendByLink(pending, endpoint)
       }

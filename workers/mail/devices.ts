@@ -6,6 +6,7 @@ import { encodeMail } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import {
   type DeviceRemoval,
+  type DeviceRequest,
   deviceName,
   type Enrolment,
   type Replacement,
@@ -19,6 +20,8 @@ import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../features/users/index.ts'
 import { getFirstMailbox, getMailboxInSlot, getOwner, type MailboxStub } from './mailbox-objects.ts'
 
+type Applicant = Pick<DeviceRequest, 'id' | 'opensMail'>
+
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })
 
@@ -31,27 +34,28 @@ const encodeAnnouncement = (replacement: Replacement) =>
  * - `reused`: it has got that of a removed device.
  * - `replaced`: the device table was full, and it has displaced a device that is offline.
  */
-async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enrolment> {
-  const enrolment = await requestSlot(c, owner, id)
+async function addDevice(c: EdgeContext, owner: PeerId, device: Applicant): Promise<Enrolment> {
+  const enrolment = await requestSlot(c, owner, device)
   if (enrolment.kind === 'refused') {
     return enrolment
   }
 
   const { table, slot } = enrolment
 
-  if (enrolment.kind === 'reused') {
-    // We delete the removed device's prekeys. Mail that has arrived since the removal stays,
-    // because it is meant for the user's next device.
+  // Another device may have had this slot, so we delete what it has left there. Mail stays, because
+  // it is meant for the user's next device.
+  const mayHaveSwapped = enrolment.isNewToMail && table.devices.length > 1
+  if (enrolment.kind === 'reused' || mayHaveSwapped) {
     await getMailboxInSlot(c, owner, slot).deletePrekeysAndPush()
   }
 
   // A device that has displaced another must not find that one's mail in its mailbox. The device
   // table lists it as uncleared until we have emptied the mailbox. If that fails, we try again when
   // the device comes back as `known`.
-  if (table.unclearedIds?.includes(id)) {
+  if (table.unclearedIds?.includes(device.id)) {
     const { enrolledAtMs } = table.devices[slot] as StoredDevice
     await getMailboxInSlot(c, owner, slot).clearFor(enrolledAtMs)
-    await getFirstMailbox(c, owner).markCleared(id)
+    await getFirstMailbox(c, owner).markCleared(device.id)
   }
 
   // Tell the user's connected devices, so that they can show what has happened.
@@ -64,11 +68,11 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enr
   return enrolment
 }
 
-async function requestSlot(c: EdgeContext, owner: PeerId, id: string): Promise<Enrolment> {
+async function requestSlot(c: EdgeContext, owner: PeerId, device: Applicant): Promise<Enrolment> {
   const payer = await getPayer(c)
   const isLoggedIn = c.get('userId') !== undefined
   const request = {
-    id,
+    ...device,
     name: deviceName(c.req.header('User-Agent') ?? ''),
     loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
     // A user's new device needs a recent access token. Without a login, there is no such rule.
@@ -115,7 +119,7 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
     return { stub: getFirstMailbox(c, owner), announcements: [] }
   }
 
-  const enrolment = await addDevice(c, owner, deviceId)
+  const enrolment = await addDevice(c, owner, { id: deviceId, opensMail: true })
   if (enrolment.kind === 'refused') {
     return refuseWith(c, userRefusal(enrolment.reason))
   }
@@ -150,12 +154,12 @@ export const devices: DeviceStore = {
   async list(c, owner) {
     const table = await getFirstMailbox(c, owner).deviceTable()
 
-    // `isRegular` only helps the mailbox to choose a device to replace, so callers do not get it.
-    return unremovedDevices(table).map(({ isRegular: _, ...device }) => device)
+    // These two fields only help to assign the slots, so callers do not get them.
+    return unremovedDevices(table).map(({ isRegular: _, lacksMail: __, ...device }) => device)
   },
 
   async add(c, owner, deviceId) {
-    const enrolment = await addDevice(c, owner, deviceId)
+    const enrolment = await addDevice(c, owner, { id: deviceId, opensMail: false })
     return enrolment.kind === 'refused' ? enrolment.reason : undefined
   },
 

@@ -12,7 +12,6 @@ import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
-  activeDevices,
   type DeviceRemoval,
   type DeviceRequest,
   type DeviceSummary,
@@ -78,7 +77,7 @@ export interface MailboxStub extends LeaseStub {
   /** Returns the part of the device table that senders are told about. */
   listing(): Promise<DeviceSummary>
   addDevice(request: DeviceRequest, payer: Payer): Promise<Enrolment>
-  /** Returns the slot that the device had, if any. */
+  /** Returns the slot to vacate, if the device has used a mailbox. */
   removeDevice(removal: DeviceRemoval): Promise<number | undefined>
   /** Records that `clearFor` has succeeded for this device. */
   markCleared(device: string): Promise<void>
@@ -138,14 +137,14 @@ const TAG_BYTES = 9
  * Returns a tag for the mailbox of each active device, and the version of the device list. A sender
  * names that in every put, and so needs to fetch the list only when it has changed.
  */
-export async function tagListing({ devices, removedAtMs, unreadable }: DeviceSummary) {
+export async function tagListing({ devices, activeIds, removedAtMs, unreadable }: DeviceSummary) {
   // A device that was replaced and has come back has the same id, but an empty mailbox.
   const tagMailbox = (id: string) => {
     const enrolledAtMs = devices.find((device) => device.id === id)?.enrolledAtMs
     return shortHash([id, enrolledAtMs])
   }
 
-  const mailboxTags = await Promise.all(activeDevices(devices).map(tagMailbox))
+  const mailboxTags = await Promise.all(activeIds.map(tagMailbox))
 
   // A new report of an unreadable message also makes senders fetch the list, which includes it.
   const version = await shortHash([mailboxTags, removedAtMs, unreadable.at(-1)])

@@ -14,7 +14,6 @@ import {
   offeredHello,
 } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
-import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
 import { getPayer, pay } from '../core/budget.ts'
@@ -45,6 +44,7 @@ const DeviceList = s.object(
       s.list(s.base64url),
     ),
     hasRemovals: s.optional(s.described('Whether a device has ever been removed', s.flag)),
+    lacksMail: s.optional(s.described('Whether there are devices, but none with mail', s.flag)),
     unreadable: s.described(
       'The latest envelopes that a device could not decrypt',
       s.list(s.base64url),
@@ -85,7 +85,7 @@ export const mailboxRoutes: Routes = {
     path,
     query: { network: s.networkName },
     responses: {
-      200: s.json('The devices. The list is empty if the owner has not registered any', DeviceList),
+      200: s.json('The devices. The list is empty if none has set up mail', DeviceList),
     },
     handler: listDevices,
   },
@@ -135,20 +135,22 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 
 async function listDevices(c: EdgeContext): Promise<Response> {
   const listing = await getFirstMailbox(c, getOwner(c)).listing()
-  const { devices: allDevices, removedAtMs, unreadable } = listing
+  const { devices: allDevices, activeIds, removedAtMs, unreadable } = listing
   const { mailboxTags, version } = await tagListing(listing)
 
   const hasRemovals = removedAtMs !== undefined
+  const lacksMail = activeIds.length === 0 && allDevices.some(({ isRemoved }) => !isRemoved)
 
   const body: s.TypeOf<typeof DeviceList> = {
-    devices: activeDevices(allDevices),
+    devices: activeIds,
     mailboxTags,
     version,
     // This is the device in the first slot, even if it is inactive or has been removed.
     first: allDevices[0]?.id ?? null,
     unreadable,
-    // The flag is present only if it is true.
+    // The flags are present only if they are true.
     ...(hasRemovals && { hasRemovals }),
+    ...(lacksMail && { lacksMail }),
   }
 
   return c.json(body)

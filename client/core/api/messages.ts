@@ -41,11 +41,11 @@ export interface MailOptions extends SendOptions {
    */
   readonly copyToSelf?: boolean
   /**
-   * If the user has no device, the message waits at the edge for their next login, for at most 7
-   * days, instead of failing with `peer-unreachable`. Such a message is encrypted with the user's
-   * long-term key, so it has no forward secrecy, and a dishonest edge can force that for any
-   * message with this option. Default: true if your server holds the users' secrets, as it does
-   * with `auth` and no `secret`, and otherwise false.
+   * If the user has no device that has opened mail, the message waits at the edge until one does,
+   * for at most 7 days, instead of failing with `peer-unreachable`. Such a message is encrypted
+   * with the user's long-term key, so it has no forward secrecy, and a dishonest edge can force
+   * that for any message with this option. Default: true if your server holds the users' secrets,
+   * as it does with `auth` and no `secret`, and otherwise false.
    *
    * @example
    * await dm.send('Hi', { to: { userId: 'bob' }, keepForNextLogin: true })

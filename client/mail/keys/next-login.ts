@@ -1,5 +1,5 @@
-// Provides the keys for mail to a user who has no device. Such mail waits at the edge, and goes to
-// the device on which the user logs in next.
+// Provides the keys for mail to a user who has no device, or none that has opened mail. Such mail
+// waits at the edge, and goes to the next device that does.
 //
 // Normally the first message to a device is encrypted to its signed prekey. Here the user's
 // long-term sealing key takes its place. Every past and future device of the user can derive that

@@ -412,6 +412,7 @@ export class MailboxApi {
       mailboxTags: Array.isArray(body.mailboxTags) ? body.mailboxTags.map(readOpaqueToken) : [],
       unreadable: readStrings(body.unreadable).slice(-MAIL_UNREADABLE_IDS_MAX),
       hasRemovals: Boolean(body.hasRemovals),
+      lacksMail: Boolean(body.lacksMail),
     }
   }
 

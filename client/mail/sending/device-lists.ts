@@ -83,7 +83,7 @@ export class DeviceLists {
     this.#awaitedLists.delete(peer)
   }
 
-  /** Returns true if the last list showed that the peer has never had a device. */
+  /** Returns true if the last list showed that the peer has never had a device with mail. */
   lacksMailbox(peer: PeerId): boolean {
     const list = this.#lists.get(peer)
     return list?.devices.length === 0 && !list.hasRemovals
@@ -102,8 +102,8 @@ export class DeviceLists {
         return list
       }
 
-      // Callers need to know if the list is empty because all devices have been removed.
-      if (list.hasRemovals) {
+      // Callers need to know why the list is empty, and above all of a removal at any edge.
+      if (list.hasRemovals || (list.lacksMail && !emptyList.hasRemovals)) {
         emptyList = list
       }
     }

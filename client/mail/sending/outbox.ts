@@ -169,8 +169,8 @@ export class MailOutbox {
     const devices = list.devices.filter((id) => id !== ownDevice && id !== to) as PeerId[]
 
     // If no device is left, the outbox needs to know whether the peer's first one is still to come.
-    // That is not so if one has been removed, or if we have left out our own.
-    const hadDevices = list.hasRemovals === true || list.devices.includes(ownDevice)
+    // That is not so if one has been removed or lacks mail, or if we have left out our own.
+    const hadDevices = list.hasRemovals || list.lacksMail || list.devices.includes(ownDevice)
 
     return { devices, version: list.version, hadDevices }
   }

@@ -350,8 +350,8 @@ export class SendCalls {
 }
 
 function summarize(message: OutgoingMail | UnaddressedMail): MessageSummary {
-  const { id, to, userId, channel, data } = message
-  return { id, to, userId, channel, bytes: data.length }
+  const { id, to, userId, channel, data, keepForNextLogin } = message
+  return { id, to, userId, channel, keepForNextLogin, bytes: data.length }
 }
 
 /** This device's other tabs see the copy just as our other devices do, as mail from ourselves. */

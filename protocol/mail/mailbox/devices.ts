@@ -6,12 +6,17 @@
 // in there again. The code that stores the device table (durable-objects/mail/device-registry.ts)
 // does that refusing.
 //
+// A login enrols a device even if its page never opens mail. Senders are not told of such a device,
+// because it has no prekeys. If they are told of none, they can leave mail in the first mailbox.
+//
 // Invariants
 // 1. A device that is online is never replaced.
 // 2. A user's new device needs a recent token, and one no older than that of the last remover.
 // 3. Replacements have strictly increasing times, so a client can tell which ones it has reported.
+// 4. Mail that waits in the first mailbox goes to the next device that opens mail. A device without
+//    mail cannot keep that slot from it, and deletes nothing when it leaves.
 
-import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
+import { DAY_MS, HOUR_MS, SECOND_MS } from '../../core/base/units.ts'
 import { isFresh } from '../../features/users/directory.ts'
 import { MAIL_DEVICES_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 
@@ -33,6 +38,8 @@ export interface StoredDevice {
   readonly isRemoved?: boolean
   /** True if the device has returned after its first day, unlike a private browser window. */
   readonly isRegular: boolean
+  /** True until the device opens its mailbox. Until then, its slot can change. */
+  readonly lacksMail?: boolean
 }
 
 /** What a sender learns about an identity before it encrypts a message. */
@@ -45,6 +52,8 @@ export interface DeviceList {
   readonly mailboxTags?: readonly (string | undefined)[]
   /** True if a device has ever been removed or has signed out. */
   readonly hasRemovals?: boolean
+  /** True if the identity has devices, but none of them has set up mail. */
+  readonly lacksMail?: boolean
   /** The ids of the latest messages (envelopes) that a device could not decrypt. */
   readonly unreadable?: readonly string[]
 }
@@ -53,10 +62,37 @@ export interface DeviceList {
 export interface DeviceSummary {
   /** The devices by slot, including removed ones. */
   readonly devices: readonly StoredDevice[]
+  /** The ids of those that should receive mail. */
+  readonly activeIds: readonly string[]
   /** When a device was last removed or signed out. Undefined if that has never happened. */
   readonly removedAtMs: number | undefined
   /** The ids of the latest envelopes that a device could not decrypt. */
   readonly unreadable: string[]
+}
+
+/**
+ * A page that opens mail usually does so right after its login. Senders wait this long for its
+ * prekeys, so that they do not fail or give up forward secrecy for the sake of a moment.
+ */
+const MAIL_SETUP_MS = 5 * SECOND_MS
+
+/**
+ * Leaves out the devices whose prekeys a sender would wait for in vain. The first mailbox stores
+ * the table, so there we also notice a page that has opened mail but closed before publishing any.
+ */
+export function devicesWithMail(
+  { devices }: DeviceTable,
+  firstMailbox: { readonly hasPrekeys: boolean },
+  nowMs: number,
+): StoredDevice[] {
+  return devices.filter(({ lacksMail, enrolledAtMs }, slot) => {
+    if (slot > 0) {
+      return !lacksMail
+    }
+
+    const mayBeSettingUp = nowMs < enrolledAtMs + MAIL_SETUP_MS
+    return mayBeSettingUp || (!lacksMail && firstMailbox.hasPrekeys)
+  })
 }
 
 type DeviceActivity = Pick<StoredDevice, 'id' | 'seenAtMs' | 'isRemoved'>
@@ -119,6 +155,8 @@ export interface DeviceRequest extends Pick<StoredDevice, 'id' | 'name' | 'logge
   readonly issuedAtMs: number | undefined
   /** The devices that are known to be offline. Only these can be replaced. */
   readonly offlineIds: readonly string[]
+  /** False if the device is only logging in. */
+  readonly opensMail: boolean
 }
 
 export interface DeviceRemoval {
@@ -138,6 +176,8 @@ interface Enrolled {
   readonly slot: number
   /** The same object as before if nothing needs to be stored. */
   readonly table: DeviceTable
+  /** True if the device has opened mail for the first time with this request. */
+  readonly isNewToMail?: boolean
 }
 
 export type Enrolment =
@@ -150,6 +190,37 @@ export type Enrolment =
 
 /** Finds a slot for a device. Do not call this for one that is still barred by its removal. */
 export function enrolDevice(table: DeviceTable, request: DeviceRequest, nowMs: number): Enrolment {
+  const enrolment = findSlot(table, request, nowMs)
+  if (enrolment.kind === 'refused' || !request.opensMail) {
+    return enrolment
+  }
+
+  return { ...enrolment, ...openMail(enrolment) }
+}
+
+/** A device that is new to mail takes the first slot, unless another uses that (invariant 4). */
+function openMail({ table, slot }: Enrolled): Enrolled {
+  const { lacksMail, ...device } = table.devices[slot] as StoredDevice
+  if (!lacksMail) {
+    return { table, slot }
+  }
+
+  const first = table.devices[0] as StoredDevice
+  const isFirstSlotFree = first.isRemoved || !usesMailbox(table, first)
+  if (!isFirstSlotFree || table.unclearedIds?.includes(device.id)) {
+    return { table: withDevice(table, slot, device), slot, isNewToMail: true }
+  }
+
+  const swapped = withDevice(withDevice(table, slot, first), 0, device)
+  return { table: swapped, slot: 0, isNewToMail: true }
+}
+
+/** True if the device's mailbox may hold its own mail, or that of a device that it has replaced. */
+export function usesMailbox({ unclearedIds = [] }: DeviceTable, device: StoredDevice): boolean {
+  return !device.lacksMail || unclearedIds.includes(device.id)
+}
+
+function findSlot(table: DeviceTable, request: DeviceRequest, nowMs: number): Enrolment {
   const { devices, replacements } = table
   const { id, name, loggedInAtMs, issuedAtMs } = request
 
@@ -168,7 +239,8 @@ export function enrolDevice(table: DeviceTable, request: DeviceRequest, nowMs: n
   // after it was replaced counts as regular at once, which makes it less likely to be replaced
   // again.
   const isRegular = replacements.some(({ device }) => device.id === id)
-  const newcomer = { id, name, loggedInAtMs, enrolledAtMs: nowMs, seenAtMs: nowMs, isRegular }
+  const times = { loggedInAtMs, enrolledAtMs: nowMs, seenAtMs: nowMs }
+  const newcomer = { id, name, ...times, isRegular, lacksMail: true }
 
   // A removed device that comes back takes its own slot, so that no id is listed twice.
   const ownSlot = devices.findIndex((device) => device.id === id)
@@ -224,10 +296,11 @@ function replaceOfflineDevice(
   // The time must be later than that of the previous replacement (invariant 3).
   const atMs = Math.max(nowMs, (replacements.at(-1)?.atMs ?? 0) + 1)
   const replacement = { atMs, device: replaced, by: { id, name } }
+  const otherUncleared = unclearedExcept(table, replaced.id)
   const withReplacement = {
     ...table,
     replacements: [...replacements, replacement].slice(-REPLACEMENTS_MAX),
-    unclearedIds: [...unclearedExcept(table, replaced.id), id],
+    unclearedIds: usesMailbox(table, replaced) ? [...otherUncleared, id] : otherUncleared,
   }
 
   return {

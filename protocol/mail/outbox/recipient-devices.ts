@@ -420,7 +420,7 @@ export class RecipientDevices {
   }
 }
 
-/** Returns true if the recipient has had devices, but has none now. */
+/** Returns true if the recipient has had devices, but has none with mail now. */
 export function isSignedOut({ devices, hadDevices }: Listing): boolean {
   return devices.length === 0 && hadDevices
 }

@@ -161,7 +161,7 @@ export class OutboxSequence {
     const wasAddedBeforeFetch = ({ number }: OutboxMessage) => number <= lastNumberBeforeFetch
 
     if (isSignedOut(listing)) {
-      // The recipient has signed out everywhere. Only messages that may wait for a login are kept.
+      // The recipient has no device with mail. Only messages that may wait for a login are kept.
       const cannotWait = (message: OutboxMessage) =>
         wasAddedBeforeFetch(message) && !message.keepForNextLogin
       this.#failQueuedIf(cannotWait, signedOut(this.to))

@@ -118,7 +118,7 @@ export interface SequenceRecord extends DeviceListRecord {
 export interface Listing {
   readonly devices: readonly PeerId[]
   readonly version: string | undefined
-  /** Tells a user who has signed out everywhere from one whose first mailbox has yet to open. */
+  /** False if the recipient's first mailbox may be about to open, which is worth waiting for. */
   readonly hadDevices: boolean
 }
 
@@ -271,7 +271,7 @@ export function noMailbox(peer: PeerId): Failure {
 export function signedOut(peer: PeerId): Failure {
   return {
     code: 'peer-unreachable',
-    message: `all devices of ${peer} have signed out or been removed`,
+    message: `all devices of ${peer} have signed out, been removed, or never opened mail`,
     hint: 'The message was not sent. To let it wait at the edge, send it with `keepForNextLogin: true`.',
   }
 }

@@ -55,6 +55,22 @@ describe('mail', () => {
     expect(await listDevices(waypost)).toHaveLength(1)
   })
 
+  it('waits for a user whose only device has never opened mail', async () => {
+    const bob = newUser('bob')
+
+    // The edge would give the device in the first slot some seconds to open mail, so that one goes.
+    const first = await openUser(edge.url, bob, 1, { features: [] })
+    const second = await openUser(edge.url, bob, 2, { features: [] })
+    await expect.poll(() => listDevices(second)).toHaveLength(2)
+    await second.close()
+    await first.signOut()
+
+    await backend.send('alerts', 'Hi', { to: { userId: bob } })
+
+    const inbox = inboxOf(await openUser(edge.url, bob, 2))
+    await expect.poll(() => inbox).toEqual([fromServer('Hi')])
+  })
+
   it('survives more restarts than an identity has devices, and concurrent calls', async () => {
     const bob = newUser('bob')
     const first = await openUser(edge.url, bob)

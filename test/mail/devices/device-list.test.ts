@@ -33,7 +33,7 @@ class User {
   connect(id: string, overrides: Partial<DeviceRequest> = {}): string {
     this.nowMs += 1
     const request = { id, name: id, issuedAtMs: this.nowMs, offlineIds: this.ids, ...overrides }
-    const admission = enrolDevice(this.table, request, this.nowMs)
+    const admission = enrolDevice(this.table, { opensMail: true, ...request }, this.nowMs)
     if (admission.kind === 'refused') {
       return admission.reason
     }
