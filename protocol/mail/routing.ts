@@ -238,7 +238,10 @@ export class RoutingMachine<Endpoint>
   }
 
   /** Takes the messages to a peer back from the outbox, if they should take our link to it. */
-  #divertToLink(peer: PeerId, takesLink: (message: MessageSummary, endpoint: Endpoint) => boolean): void {
+  #divertToLink(
+    peer: PeerId,
+    takesLink: (message: MessageSummary, endpoint: Endpoint) => boolean,
+  ): void {
     for (const pending of this.#pending.values()) {
       if (pending.route !== 'outbox' || pending.message.to !== peer) {
         continue

@@ -11,13 +11,13 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/enc
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import {
-  type DeviceRemoval,
-  type DeviceRequest,
-  type DeviceSummary,
-  type DeviceTable,
-  type Enrolment,
-  type StoredDevice,
+import type {
+  DeviceRemoval,
+  DeviceRequest,
+  DeviceSummary,
+  DeviceTable,
+  Enrolment,
+  StoredDevice,
 } from '../../protocol/mail/mailbox/devices.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type {

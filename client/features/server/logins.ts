@@ -2,7 +2,7 @@
 // identity secrets are made here, so that IDENTITY_SECRET does not have to be in the edge's Worker.
 // We report each visit to the edge, which admits it unless its login has ended.
 
-import { accessProblem } from '../../../protocol/core/access/access.ts'
+import { accessProblem, type RoomAccess } from '../../../protocol/core/access/access.ts'
 import {
   LOGIN_ACTIONS,
   type LoginFailure,
@@ -87,10 +87,17 @@ export interface LoginCalls {
    * Ends the user's tokens and sockets. Pages that are still logged in get a new token by
    * themselves, so call it after you have changed what `authorize` grants this user.
    *
+   * Pass what you now grant as `keep`. Only the documents of the rooms that the user has lost, or
+   * may now only read, then get a new key. Without it, all room keys that the user has are changed,
+   * as they must be after a theft. Either way, that has happened when the call resolves.
+   *
    * @example
-   * await createBackend(env).revoke('ada')
+   * await createBackend(env).revoke('ada', { keep: { rooms: ['board', 'chat/*'] } })
    */
-  revoke(userId: string): Promise<void>
+  revoke(
+    userId: string,
+    options?: { readonly keep?: Partial<LoginAccess> | Access | undefined },
+  ): Promise<void>
   /**
    * Ends the user's logins, tokens and sockets, and erases their devices, waiting mail, push
    * subscriptions, list of documents and entry in the directory. Make your login handler refuse the
@@ -124,9 +131,11 @@ export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginC
       await signOutEverywhere(transport, userId, { isByServer: true })
     },
 
-    async revoke(userId) {
+    async revoke(userId, options) {
       checkUserId('revoke', userId)
-      await transport.callRoute('revoke', { userId, nowMs: Date.now() })
+
+      const keep = options?.keep === undefined ? undefined : readKeptAccess(options.keep)
+      await transport.callRoute('revoke', { userId, nowMs: Date.now(), keep })
     },
 
     async eraseUser(userId) {
@@ -502,6 +511,17 @@ function checkLoginAccess(access: LoginAccess): void {
   if (access.loggedInAt !== undefined) {
     checkLoginTime('authorize', access.loggedInAt)
   }
+}
+
+/** A misspelt list would restrict nothing, and so would leave the user every key. */
+function readKeptAccess(keep: Partial<LoginAccess> | Access): RoomAccess {
+  const problem = accessProblem(keep, { ignoredField: 'knownUsers' })
+  if (problem !== undefined) {
+    throw new TypeError(`revoke: keep: ${problem}`)
+  }
+
+  const { rooms, readOnly, rights } = keep
+  return { rooms, readOnly, rights }
 }
 
 function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: ServerSecrets): void {

@@ -64,6 +64,9 @@ export interface Access {
   readonly issuedAt?: Date | undefined
 }
 
+/** The part of an access that decides the user's role in each room. */
+export type RoomAccess = Pick<Access, 'rooms' | 'readOnly' | 'rights'>
+
 /** The `aud` claim of tokens created by `createToken`. */
 export const DEFAULT_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
@@ -131,12 +134,16 @@ function isPlainObject(value: unknown): value is object {
  * Explains why a value is not a valid `Access`. Unknown fields are errors, because a list with a
  * misspelt name would be ignored, and would then restrict nothing.
  */
-export function accessProblem(value: unknown): string | undefined {
+export function accessProblem(
+  value: unknown,
+  { ignoredField }: { readonly ignoredField?: string } = {},
+): string | undefined {
   if (!isPlainObject(value)) {
     return 'the access must be an object'
   }
 
-  for (const [name, field] of Object.entries(value)) {
+  const fields = Object.entries(value).filter(([name]) => name !== ignoredField)
+  for (const [name, field] of fields) {
     const rule = FIELDS.get(name)
     if (rule === undefined) {
       return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`

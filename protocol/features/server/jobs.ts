@@ -1,6 +1,7 @@
 // Defines the backend's jobs. Both a job and its outcome are encoded as CBOR, so the Worker that
 // passes them on need not look inside them.
 
+import type { RoomAccess } from '../../core/access/access.ts'
 import type { Priority } from '../../core/base/containers/priority-queue.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../../core/base/errors.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
@@ -34,10 +35,14 @@ export interface Jobs {
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
   /** Returns the key of a room's document. */
   grantRoomKey(input: RoomKeyGrant): RoomKey
-  /** Rotates the keys of all rooms whose key the user has. Repeat it until it is done. */
-  revokeAllRoomKeys(input: { readonly userId: string; readonly cause: RevocationCause }): {
-    readonly isDone: boolean
-  }
+  /** Rotates the keys that the user has, except for those that `keep` still allows. */
+  revokeAllRoomKeys(input: {
+    readonly userId: string
+    readonly cause: RevocationCause
+    readonly keep?: RoomAccess | undefined
+  }): { readonly isDone: boolean }
+  /** Does more of the rotations that `revokeAllRoomKeys` has left. Repeat it until it is done. */
+  continueRevocation(input: { readonly userId: string }): { readonly isDone: boolean }
   /** Has one room's key rotated, because the user has been refused access to that room. */
   revokeOneRoomKey(input: { readonly userId: string; readonly room: string }): void
   /** Finishes the rotations that were postponed or interrupted. */

@@ -6,7 +6,10 @@
 // to the user's debt in that room, which the passing of time pays off. Too much debt first delays
 // the rotations that can wait, and then the user's next key. Across rooms, the limit is the user's
 // daily storage budget, which is charged when the user asks for the next key.
+//
+// A rotation that the application's server has asked for costs the user nothing.
 
+import { isReadOnly, matches, type RoomAccess } from '../../core/access/access.ts'
 import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
 import type { GroupRole } from '../documents/entry.ts'
 import type { RoomKeyName } from '../documents/room-key.ts'
@@ -24,9 +27,10 @@ export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 export interface KeyHolder extends RoomKeyName {
   /**
    * Set once this user has caused that generation to be rotated. A `rotation` adds to its debt.
-   * A `precaution` is free, and waits for `PRECAUTION_DELAY_MS`.
+   * A `precaution` is free, and waits for `PRECAUTION_DELAY_MS`. `by-server` means that the server
+   * has had it rotated, so nothing that the user does meanwhile is charged.
    */
-  readonly caused: 'precaution' | 'rotation' | undefined
+  readonly caused: 'precaution' | 'rotation' | 'by-server' | undefined
   /** The user's debt, stored as the time at which it is paid off. */
   readonly paidUntilMs: number
   /**
@@ -36,11 +40,16 @@ export interface KeyHolder extends RoomKeyName {
   readonly isRecovering: boolean
 }
 
-/** Why a user's tokens were revoked. Only `logins-ended` is certain to shut a thief out. */
-export type RevocationCause = 'signed-out' | 'device-removed' | 'logins-ended'
+/**
+ * Why a user's tokens were revoked. The user causes all but `by-server`. Only that one and
+ * `logins-ended` can be relied on to shut a thief out.
+ */
+export type RevocationCause = 'signed-out' | 'device-removed' | 'logins-ended' | 'by-server'
 
 export type AccessChange =
   | { readonly kind: 'revoked'; readonly cause: RevocationCause }
+  /** The server has revoked the user's tokens, and says what the next ones will allow. */
+  | { readonly kind: 'regranted'; readonly keep: RoomAccess }
   /** The user has shown a token that allows this role in the room. */
   | { readonly kind: 'newToken'; readonly role: GroupRole | 'none' }
   /**
@@ -94,7 +103,8 @@ export function owesStorageCharge(
   holder: KeyHolder | undefined,
   currentGeneration: string | undefined,
 ) {
-  return holder?.caused !== undefined && holder.generation !== currentGeneration
+  const isCausedByUser = holder?.caused === 'precaution' || holder?.caused === 'rotation'
+  return isCausedByUser && holder.generation !== currentGeneration
 }
 
 /** True if the record can be deleted, because its key is out of use and its debt is paid off. */
@@ -118,7 +128,7 @@ export interface ChangeOutcome {
  * is that of the room's key, or undefined if the server has none on record.
  */
 export function afterChange(
-  before: KeyHolder,
+  before: KeyHolder & { readonly room: string },
   change: AccessChange,
   currentGeneration: string | undefined,
   nowMs: number,
@@ -126,12 +136,18 @@ export function afterChange(
   const holder = updateRecovery(before, change, nowMs)
 
   const hasCurrentKey = holder.generation === currentGeneration
-  if (!hasCurrentKey || mayKeepKey(holder, change)) {
+  if (!hasCurrentKey || mayKeepKey(holder, before.room, change)) {
     return { holder }
   }
 
   switch (change.kind) {
+    case 'regranted':
+      return rotateForServer(holder, nowMs)
     case 'revoked':
+      if (change.cause === 'by-server') {
+        return rotateForServer(holder, nowMs)
+      }
+
       return change.cause === 'signed-out'
         ? rotateAsPrecaution(holder, nowMs)
         : rotateAtOnce(holder, nowMs)
@@ -144,7 +160,8 @@ export function afterChange(
 
 /** A recovery begins when all logins of a user in debt are ended, and lasts as long as the debt. */
 function updateRecovery(holder: KeyHolder, change: AccessChange, nowMs: number): KeyHolder {
-  const endsAllLogins = change.kind === 'revoked' && change.cause === 'logins-ended'
+  const endsAllLogins =
+    change.kind === 'revoked' && ['logins-ended', 'by-server'].includes(change.cause)
   const isInDebt = holder.paidUntilMs > nowMs
   const isRecovering = isInDebt && (holder.isRecovering || endsAllLogins)
 
@@ -163,15 +180,23 @@ function rotateAsPrecaution(holder: KeyHolder, nowMs: number): ChangeOutcome {
   return { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
 }
 
+function rotateForServer(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  return { holder: { ...holder, caused: 'by-server' }, rotateAtMs: nowMs }
+}
+
+/** True if the rotation of the user's key has been charged already, or is free. */
+function isSettled({ caused }: KeyHolder): boolean {
+  return caused === 'rotation' || caused === 'by-server'
+}
+
 /** A thief may have the key, so we rotate however large the user's debt is. */
 function rotateAtOnce(holder: KeyHolder, nowMs: number): ChangeOutcome {
-  const isAlreadyCharged = holder.caused === 'rotation'
-  return { holder: isAlreadyCharged ? holder : chargeRotation(holder, nowMs), rotateAtMs: nowMs }
+  return { holder: isSettled(holder) ? holder : chargeRotation(holder, nowMs), rotateAtMs: nowMs }
 }
 
 /** The new token merely allows less, so the rotation can wait until the debt is small enough. */
 function rotateWhenAffordable(holder: KeyHolder, nowMs: number): ChangeOutcome {
-  if (holder.caused === 'rotation') {
+  if (isSettled(holder)) {
     return { holder }
   }
 
@@ -180,10 +205,19 @@ function rotateWhenAffordable(holder: KeyHolder, nowMs: number): ChangeOutcome {
   return { holder: charged, rotateAtMs: Math.max(nowMs, affordableAtMs) }
 }
 
-function mayKeepKey(holder: KeyHolder, change: AccessChange): boolean {
+function allowsRole(access: RoomAccess, room: string, role: GroupRole): boolean {
+  const mayJoin = matches(access.rooms, room) && matches(access.rights, 'join')
+  const maySend = matches(access.rights, 'send') && !isReadOnly(access, { room })
+
+  return mayJoin && (role === 'read' || maySend)
+}
+
+function mayKeepKey(holder: KeyHolder, room: string, change: AccessChange): boolean {
   switch (change.kind) {
     case 'revoked':
       return false
+    case 'regranted':
+      return allowsRole(change.keep, room, holder.role)
     case 'newToken':
       return change.role === 'write' || change.role === holder.role
     case 'readOnlyClient':

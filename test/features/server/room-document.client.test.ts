@@ -140,6 +140,47 @@ it('has a new key when a revocation resolves, and the others go on with the same
   expect((await keyOf(mallory, room)).self.id).toEqual(oldKey.self.id)
 })
 
+it('still opens for a user whom the server has revoked again and again', async () => {
+  const [room, userId] = [newRoom(), newUser('ada')]
+  const pass = await passFor(crypto.getRandomValues(new Uint8Array(32)))
+  const url = `${edge.url}/v1/rooms/${encodeURIComponent(room)}/document`
+
+  // A client would pause before each reconnection, so we fetch the keys without one.
+  for (let round = 0; round < 22; round++) {
+    const token = await createToken(TOKEN_SECRET, { userId })
+    const headers = { Authorization: `Bearer ${pass}.${toBase64url(utf8(token))}` }
+    const response = await fetch(url, { method: 'POST', headers, body: '{}' })
+    expect(response.status, await response.text()).toBe(200)
+    await backend().revoke(userId)
+  }
+
+  await openDocument((await visitor({ userId })).room(room)).sync()
+})
+
+it('changes only the keys that a revoked user does not keep', async () => {
+  const [kept, demoted, lost, userId] = [newRoom(), newRoom(), newRoom(), newUser('ada')]
+  const ada = await visitor({ userId })
+  const keys = await Promise.all(
+    [kept, demoted, lost].map(async (room) => {
+      await openDocument(ada.room(room)).ready
+      return { room, key: await keyOf(ada, room) }
+    }),
+  )
+  await ada.close()
+
+  const misspelt = { keep: { room: [kept] } as Access }
+  await expect(backend().revoke(userId, misspelt)).rejects.toThrow("unknown field 'room'")
+  const unawaited = { keep: Promise.resolve({ rooms: [kept] }) as Access }
+  await expect(backend().revoke(userId, unawaited)).rejects.toThrow('must be an object')
+
+  const others = Array.from({ length: 500 }, () => newRoom())
+  const access = { userId, rooms: [kept, demoted, ...others], readOnly: [demoted], knownUsers: [] }
+  await backend().revoke(userId, { keep: access })
+
+  const answers = await Promise.all(keys.map(({ key, room }) => answerTo(key, room)))
+  expect(answers).toEqual(['content', 'denied', 'denied'])
+})
+
 it('reports no error if the client closes while it asks for the next key', async () => {
   const [room, userId] = [newRoom(), newUser('mallory')]
   const mallory = await openDocument((await visitor({ userId })).room(room)).ready

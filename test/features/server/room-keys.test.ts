@@ -170,6 +170,55 @@ it('rotates all 500 rooms of a revoked user, a few at a time, and no other room'
   expect(backend.connections.peak).toBeLessThanOrEqual(4)
 })
 
+it('rotates 500 rooms once and for free for the server, while the user fetches new keys', async () => {
+  const backend = new Backend()
+  const rooms = Array.from({ length: 500 }, (_, index) => String(index))
+  const fetchKeys = (names: string[]) =>
+    Promise.all(names.map((room) => backend.grant('ada', 'write', room)))
+  await fetchKeys(rooms)
+  backend.pay.mockClear()
+
+  let progress = await backend.keys.revokeEverywhere('ada', 'by-server')
+  for (let call = 0; call < 4; call++) {
+    await fetchKeys(rooms.filter((room) => backend.epochOf(room) === 1))
+    progress = await backend.keys.continueRevocation('ada')
+  }
+
+  expect(progress.isDone).toBe(true)
+  expect(rooms.filter((room) => backend.epochOf(room) !== 1)).toEqual([])
+  expect(backend.pay).not.toHaveBeenCalled()
+})
+
+it.each([
+  [{}, []],
+  [{ rooms: ['b*', 'news', 'another'] }, []],
+  [{ rooms: ['board'] }, ['news']],
+  [{ readOnly: ['*'] }, ['board']],
+  [{ rights: ['join'] }, ['board']],
+  [{ rights: ['send'] }, ['board', 'news']],
+] as const)('rotates for a user who keeps %j: %j', async (keep, rotated) => {
+  const backend = new Backend()
+  await backend.grant('ada', 'write', 'board')
+  await backend.grant('ada', 'read', 'news')
+
+  await backend.keys.revokeEverywhere('ada', 'by-server', keep)
+  expect(['board', 'news'].filter((room) => backend.epochOf(room) === 1)).toEqual(rotated)
+})
+
+it("does not charge a user who is refused a room before the server's rotation is done", async () => {
+  const backend = new Backend()
+  await backend.grant('ada', 'write')
+  backend.pay.mockClear()
+
+  backend.unreachable.add('board')
+  await expect(backend.keys.revokeEverywhere('ada', 'by-server', { rooms: [] })).rejects.toThrow()
+  backend.unreachable.clear()
+  await backend.keys.revokeInRoom('ada', 'board')
+
+  expect(await backend.grant('ada', 'write')).toMatchObject({ generation: 'board 1' })
+  expect(backend.pay).not.toHaveBeenCalled()
+})
+
 it('rejects a revocation that it could not finish, and finishes it after a restart', async () => {
   const backend = new Backend()
   await backend.grant('mallory', 'write', 'board')

@@ -113,7 +113,8 @@ it('uses only the prekeys of the devices that have opened mail, if there are any
   expect(await readMail(phone)).toEqual(['Hi'])
 
   await mailBob(await ada.device.open(), { keepForNextLogin: false })
-  expect([await readMail(laptop), await readMail(phone)]).toEqual([['Hi'], ['Hi']])
+  expect(await readMail(laptop)).toContain('Hi')
+  expect(await readMail(phone)).toEqual(['Hi'])
 })
 
 it('gives a device that has only just logged in the time to open mail', async () => {

@@ -4,6 +4,8 @@
 //
 // Every time in a request is by the application's clock, which also dates its logins and tokens.
 
+import { RIGHTS } from '../../../protocol/core/access/access.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
 import { hasEnded } from '../../../protocol/features/users/logins.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
@@ -52,7 +54,12 @@ const SignOutEverywhereBody = s.object({
   isByServer: s.described('False if one of the logins has asked for this', s.flag),
 })
 const EraseBody = s.object({ userId, loginsUntilMs: s.ms, nowMs: s.ms })
-const UserBody = s.object({ userId, nowMs: s.ms })
+const KeptAccess = s.object({
+  rooms: s.optional(s.list(s.text())),
+  readOnly: s.optional(s.list(s.text())),
+  rights: s.optional(s.list(s.oneOf(RIGHTS))),
+})
+const RevokeBody = s.object({ userId, nowMs: s.ms, keep: s.optional(KeptAccess) })
 
 export const loginRoutes: Routes = {
   'POST /v1/server/visit': {
@@ -86,7 +93,9 @@ export const loginRoutes: Routes = {
   'POST /v1/server/revoke': {
     ...revocationOptions,
     summary: "End a user's tokens and sockets, but not the logins",
-    body: s.json('The user', UserBody),
+    body: s.json('The user, and the access whose keys need not change', RevokeBody),
+    // A server that issues a token for each room can list more rooms than fit into one.
+    bytesMax: MIB,
     responses: { 200: s.json('The earlier tokens are refused', s.object({})) },
     handler: revoke,
   },
@@ -149,8 +158,8 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
 }
 
 async function revoke(c: EdgeContext): Promise<Response> {
-  const { userId, nowMs } = getBody(c, UserBody)
-  await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: justAfter(nowMs) })
+  const { userId, nowMs, keep } = getBody(c, RevokeBody)
+  await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: justAfter(nowMs), keep })
 
   return c.json({})
 }

@@ -6,6 +6,7 @@ import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import { GROUP_ROLES, type RoomKey } from '../../../protocol/features/documents/room-key.ts'
+import type { RevocationCause } from '../../../protocol/features/server/key-holders.ts'
 import { getPayer } from '../../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
@@ -13,7 +14,7 @@ import * as s from '../../core/schema.ts'
 import { checkAccess } from '../../routing/route-access.ts'
 import { getBody } from '../../routing/validation.ts'
 import { reportRoomDenial } from '../documents/index.ts'
-import { invalidateCachedUser } from '../users/index.ts'
+import { invalidateCachedUser, type Revocation } from '../users/index.ts'
 import { runJob } from './jobs.ts'
 
 const Hash = s.base64urlBytes(SIZES.hash)
@@ -48,24 +49,39 @@ export const roomKeyRoute: Route = {
 }
 
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
-  async onAccessRevoked(c, { userId, reason }) {
+  async onAccessRevoked(c, revocation) {
+    const { userId } = revocation
+
     // The backend is replacing its own identity, and can rotate nothing until we have answered.
     if (userId === SERVER_USER_ID) {
       return
     }
 
-    // The backend knows two reasons by name. All others reach it as `logins-ended`, which means
-    // that all of the user's tokens have stopped working.
-    const cause = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'
+    const cause = findCause(revocation)
+    const keep = revocation.reason === 'user-revoked' ? revocation.keep : undefined
 
     // One job rotates only a limited number of keys.
-    let isDone = false
-    while (!isDone) {
-      const progress = await runJob(c, 'revokeAllRoomKeys', { userId, cause })
-      isDone = progress.isDone
+    let progress = await runJob(c, 'revokeAllRoomKeys', { userId, cause, keep })
+    while (!progress.isDone) {
+      progress = await runJob(c, 'continueRevocation', { userId })
     }
   },
   onRoomDenied: (c, userId, room) => runJob(c, 'revokeOneRoomKey', { userId, room }),
+}
+
+function findCause(revocation: Revocation): RevocationCause {
+  switch (revocation.reason) {
+    case 'signed-out':
+    case 'device-removed':
+      return revocation.reason
+    case 'identity-replaced':
+      return 'logins-ended'
+    case 'signed-out-everywhere':
+      return revocation.isByServer ? 'by-server' : 'logins-ended'
+    case 'user-revoked':
+    case 'user-erased':
+      return 'by-server'
+  }
 }
 
 async function grantKey(c: EdgeContext): Promise<Response> {

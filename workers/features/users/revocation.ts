@@ -1,6 +1,7 @@
 // Ends the access that a user has been granted so far. Removing a device, replacing an identity,
 // erasing a user and the other calls of the application's server all go through `revokeAccess`.
 
+import type { RoomAccess } from '../../../protocol/core/access/access.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../../protocol/core/edge/budget/machine.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -28,7 +29,11 @@ type RevocationDetails =
     }
   | { readonly reason: 'identity-replaced' }
   /** The application's server has revoked the tokens, but lets the logins fetch new ones. */
-  | { readonly reason: 'user-revoked' }
+  | {
+      readonly reason: 'user-revoked'
+      /** What the new tokens will allow, if the server has said so. */
+      readonly keep?: RoomAccess | undefined
+    }
   | { readonly reason: 'user-erased' }
 
 export type Revocation = RevocationDetails & {
@@ -82,9 +87,17 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   await getDirectoryShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
-  // The Durable Objects in which the user has sockets now close those whose token is revoked.
-  const unreachedObjectCount = await getDirectoryShard(c, userId).recheckSockets(userId)
-  await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
+  // The Durable Objects in which the user has sockets now close those whose token is revoked. We
+  // tell the features at the same time. Otherwise a page could return with a narrower token before
+  // they know why, and its user would be charged for the change.
+  const steps = [
+    getDirectoryShard(c, userId).recheckSockets(userId),
+    ...c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)),
+  ] as const
+
+  // A step that fails must not end the request while the others are still running.
+  await Promise.allSettled(steps)
+  const [unreachedObjectCount] = await Promise.all(steps)
 
   if (refill !== undefined) {
     await refillReserveAndUnban(c, userId, refill)

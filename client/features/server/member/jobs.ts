@@ -63,8 +63,9 @@ export const JOBS: Implementations = {
   undeleteDocument,
 
   grantRoomKey: (context, request) => getRoomKeys(context).grant(request),
-  revokeAllRoomKeys: (context, { userId, cause }) =>
-    getRoomKeys(context).revokeEverywhere(userId, cause),
+  revokeAllRoomKeys: (context, { userId, cause, keep }) =>
+    getRoomKeys(context).revokeEverywhere(userId, cause, keep),
+  continueRevocation: (context, { userId }) => getRoomKeys(context).continueRevocation(userId),
   revokeOneRoomKey: (context, { userId, room }) => getRoomKeys(context).revokeInRoom(userId, room),
   rotateRoomKeys: (context) => getRoomKeys(context).rotateDue(),
 }

@@ -10,6 +10,7 @@
 // If our storage has been restored from a backup, a key may have holders that we do not know of.
 // `#scheduleAllIfRestored` notices that, and makes a rotation of every room due.
 
+import type { RoomAccess } from '../../../../protocol/core/access/access.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
@@ -119,19 +120,32 @@ export class RoomKeys {
   }
 
   /**
-   * Has the keys that the user holds rotated. One call handles a limited number of rooms, so repeat
-   * it until `isDone` is true.
+   * Has the keys that the user holds rotated, except for those that `keep` still allows. One call
+   * handles a limited number of rooms, so call `continueRevocation` until `isDone` is true.
    */
   async revokeEverywhere(
     userId: string,
     cause: RevocationCause,
+    keep?: RoomAccess,
   ): Promise<{ readonly isDone: boolean }> {
     await this.#scheduleAllIfRestored()
 
+    const change: AccessChange = keep ? { kind: 'regranted', keep } : { kind: 'revoked', cause }
+    this.#scheduleRotationsFor(userId, change)
+
+    return this.continueRevocation(userId)
+  }
+
+  /**
+   * Carries out more of the rotations that are due in the user's rooms. It schedules none, because
+   * a user who is still logged in fetches the new keys meanwhile, and we would never finish.
+   */
+  async continueRevocation(userId: string): Promise<{ readonly isDone: boolean }> {
     // The user may also have the key of any room whose holders we do not know.
-    const withUnknownHolders = this.#records.intents().filter((intent) => intent.hasUnknownHolders)
-    const dueRooms = this.#scheduleRotationsFor(userId, { kind: 'revoked', cause })
-    const rooms = [...new Set([...dueRooms, ...withUnknownHolders.map(({ room }) => room)])]
+    const concernsUser = ({ room, hasUnknownHolders }: Intent) =>
+      hasUnknownHolders || this.#records.holder(userId, room)?.caused !== undefined
+    const due = this.#records.intents().filter(({ atMs }) => atMs <= this.#ports.nowMs())
+    const rooms = due.filter(concernsUser).map(({ room }) => room)
 
     await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
