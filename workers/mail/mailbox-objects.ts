@@ -11,11 +11,7 @@ import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import {
-  activeDevices,
-  type DeviceSummary,
-  type StoredDevice,
-} from '../../protocol/mail/mailbox/devices.ts'
+import type { DeviceSummary, StoredDevice } from '../../protocol/mail/mailbox/devices.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import { hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, PeerRule, Route, Stub } from '../core/feature.ts'
@@ -74,14 +70,14 @@ const TAG_BYTES = 9
  * Returns a tag for the mailbox of each active device, and the version of the device list. A sender
  * names that in every put, and so needs to fetch the list only when it has changed.
  */
-export async function tagListing({ devices, removedAtMs, unreadable }: DeviceSummary) {
+export async function tagListing({ devices, activeIds, removedAtMs, unreadable }: DeviceSummary) {
   // A device that was replaced and has come back has the same id, but an empty mailbox.
   const tagMailbox = (id: string) => {
     const enrolledAtMs = devices.find((device) => device.id === id)?.enrolledAtMs
     return shortHash([id, enrolledAtMs])
   }
 
-  const mailboxTags = await Promise.all(activeDevices(devices).map(tagMailbox))
+  const mailboxTags = await Promise.all(activeIds.map(tagMailbox))
 
   // A new report of an unreadable message also makes senders fetch the list, which includes it.
   const version = await shortHash([mailboxTags, removedAtMs, unreadable.at(-1)])
