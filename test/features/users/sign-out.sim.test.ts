@@ -1,6 +1,7 @@
 // Tests signing out, and forgetting an identity that is in use.
 
 import { beforeEach, expect, it } from 'vitest'
+import { withLogin } from '../../sim/clients/login.ts'
 import { type Device, errorCode, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
 
 const STORED_IDENTITY = {
@@ -126,26 +127,7 @@ it('closes an open client once its tokens are for another user, and keeps its id
 
 it('says that it cannot sign out offline, before it mentions unsent work', async () => {
   const { waypost: bob } = await team.device('bob').open()
-  const auth = async () => {
-    if (!laptop.isOnline) {
-      throw new TypeError('Failed to fetch')
-    }
-
-    const [token, secret] = [await team.token({ userId: 'ada' }), await team.secret('ada')]
-    const grant = {
-      network: 'default',
-      userId: 'ada',
-      token,
-      secret,
-      issuesSecrets: true,
-      loggedInAtMs: 1,
-    }
-
-    // The body of a real Response would be read outside virtual time.
-    return Object.assign(new Response(), { text: async () => JSON.stringify(grant) })
-  }
-
-  const tab = await laptop.open({ auth, identity: undefined, token: undefined })
+  const tab = await laptop.open(withLogin(laptop))
   laptop.goOffline()
   await errorCode(tab.run((waypost) => waypost.channel('dm').send('Hi', { to: bob.id })))
 

@@ -41,7 +41,9 @@ async function examine(url: string, options?: DoctorOptions): Promise<string> {
 }
 
 it('the doctor sends a message through the edge and reports the NAT type', async () => {
+  using log = vi.spyOn(console, 'error')
   const output = await examine(edge.url)
+  expect(log).not.toHaveBeenCalled()
   expect(output).toMatch(/\[ok\] Send a message: .* \([\d,]+ ms\)/)
   expect(output).toMatch(/TURN: This edge has no TURN server/)
   expect(output).toMatch(/NAT: The NAT is symmetric/)

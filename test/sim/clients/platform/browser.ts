@@ -102,6 +102,8 @@ export class Profile {
   readonly locks = new Locks()
   readonly channels = new Set<FakeBroadcastChannel>()
   isOnline = true
+  /** There is none unless a test supplies it. */
+  localStorage: Pick<Storage, 'getItem' | 'setItem' | 'removeItem'> | undefined
 }
 
 export class BrowserPage extends Page {
@@ -221,4 +223,12 @@ const GLOBALS = {
 }
 
 /** Returns the globals for one copy of the product. Its `globalThis` hides that it runs in Node. */
-export const browserGlobals = () => ({ ...GLOBALS, globalThis: { ...GLOBALS } })
+export const browserGlobals = () => ({
+  ...GLOBALS,
+  globalThis: {
+    ...GLOBALS,
+    get localStorage() {
+      return currentPage()?.profile?.localStorage
+    },
+  },
+})

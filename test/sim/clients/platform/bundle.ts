@@ -60,8 +60,11 @@ export const KEY_SIZES: KeySizes = {
   signature: 64,
 }
 
+/** The solver uses the real SHA-256, so the simulated one would reject any actual work. */
+const NODE_ID_DIFFICULTY = /(?<=const DHT_NODE_PROOF_OF_WORK_BITS = )\d+/
+
 function sourceOf(path: string, sizes: KeySizes): string {
-  const source = readFileSync(path, 'utf8')
+  const source = readFileSync(path, 'utf8').replace(NODE_ID_DIFFICULTY, '0')
   if (!withForwardSlashes(path).endsWith('/crypto/suite.ts')) {
     return source
   }

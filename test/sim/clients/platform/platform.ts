@@ -162,6 +162,10 @@ function randomUUID(): string {
 
 function downloadModule(name: string): Promise<void> {
   const here = realm()
+  if (here.missingModules.has(name)) {
+    return Promise.reject(new TypeError('Failed to fetch dynamically imported module'))
+  }
+
   if (here.downloadMs === 0) {
     return Promise.resolve()
   }

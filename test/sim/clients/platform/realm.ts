@@ -131,6 +131,8 @@ export class Realm {
   /** How late every timer fires, as it does on a busy thread. */
   timerLagMs = 0
   readonly downloads = new Map<string, Promise<void>>()
+  /** The lazily loaded modules whose download fails. */
+  readonly missingModules = new Set<string>()
   isDead = false
   wakesAtMs = 0
   #sleptMs = 0
