@@ -19,7 +19,7 @@ import type { FeatureHost } from '../core/index.ts'
 import type { AboutPeer, KnownPeer, Provider, Published } from './api.ts'
 import { type ContentAddress, createCid, RAW } from './content/cids.ts'
 import type { ContentProvider } from './content/content-provider.ts'
-import { skipMissingOrInvalid, unverifiedError } from './errors.ts'
+import { skipUnavailable, unverifiedError } from './errors.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import { ownEdges } from './own-edges.ts'
 import type { DhtQueries, QueryOptions } from './queries.ts'
@@ -106,6 +106,10 @@ export class Announcements {
       capabilityAddresses.length > 0
         ? await provider.provide(capabilityAddresses, ttlMs, signal)
         : NEVER
+
+    // A write that fails may still have replaced the last announcement, so no call may rely on that.
+    this.#latest &&= { ...this.#latest, comparedBytes: NO_BYTES }
+
     const published = await records.publish(
       { kind: 'announcement', salt: NO_BYTES, value, ttlMs },
       signal,
@@ -163,9 +167,10 @@ export class Announcements {
     const candidates = providers.filter(({ peer }) => peer !== host.self.id)
 
     const capable: KnownPeer[] = []
+    const outages: Error[] = []
     const addIfCapable = async ({ peer }: Provider) => {
       const announcement = await this.find(parsePeerId(peer), { signal }).catch(
-        skipMissingOrInvalid,
+        skipUnavailable((error) => outages.push(error)),
       )
       if (announcement?.capabilities.includes(capability)) {
         capable.push({ peer, ...announcement })
@@ -176,6 +181,10 @@ export class Announcements {
     while (capable.length < limit && candidates.length > 0) {
       const batch = candidates.splice(0, limit - capable.length)
       await Promise.all(batch.map(addIfCapable))
+    }
+
+    if (capable.length === 0 && outages.length > 0) {
+      throw outages[0]
     }
 
     return capable

@@ -25,8 +25,8 @@ import {
   within,
 } from '../core/index.ts'
 import { TIMER_MAX_MS } from '../core/internals.ts'
-import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
-import { skipMissingOrInvalid } from './errors.ts'
+import type { BalancerRequestOptions, DhtCalls } from './api.ts'
+import { skipUnavailable } from './errors.ts'
 
 /** A request refreshes the list of capable members once it is this old. */
 const LIST_AGE_MAX_MS = 30_000
@@ -185,29 +185,38 @@ export class RoomBalancer {
     const { host, dht, roomAccess, capability, closed } = this.#setup
     this.#hasNewMembers = false
 
+    const outages = new Map<PeerId, Error>()
+    const findAnnouncement = (peer: PeerId) =>
+      dht.findPeer(peer, { signal: closed }).then(
+        (announcement) => ({ ...announcement, peer }),
+        skipUnavailable((error) => outages.set(peer, error)),
+      )
+
     const members = [...new Set(roomAccess.members.map(({ id }) => id))]
     const announcements =
       members.length > SMALL_ROOM_MEMBERS_MAX
         ? await dht.peers({ capability, limit: SEARCH_RESULTS_MAX, signal: closed })
-        : await Promise.all(members.map((peer) => this.#findAnnouncement(peer)))
+        : await Promise.all(members.map(findAnnouncement))
 
     const edgeInfo = await host.edge.info()
     this.#ownRegion = parseRegion(edgeInfo?.region)
 
-    this.#refreshFailure = undefined
-    this.#regionByCapablePeer = new Map()
+    // We keep what we knew about the members that we could not look up.
+    const capable = new Map([...this.#regionByCapablePeer].filter(([peer]) => outages.has(peer)))
     for (const announcement of announcements) {
       if (announcement?.capabilities.includes(capability)) {
-        this.#regionByCapablePeer.set(announcement.peer, announcement.region)
+        capable.set(announcement.peer, announcement.region)
       }
     }
-  }
 
-  /** Returns a peer's announcement with its id added, as in the results of `dht.peers()`. */
-  async #findAnnouncement(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
-    const { dht, closed } = this.#setup
-    const announcement = await dht.findPeer(peer, { signal: closed }).catch(skipMissingOrInvalid)
-    return announcement && { ...announcement, peer }
+    this.#regionByCapablePeer = capable
+
+    const [outage] = outages.values()
+    if (capable.size === 0 && outage !== undefined) {
+      throw outage
+    }
+
+    this.#refreshFailure = undefined
   }
 
   /** Returns the capable members. A peer with several tabs in the room counts once. */

@@ -1,7 +1,7 @@
 // Creates and recognizes the errors of failed DHT queries. An error's `cause` is a `DhtRefusal`,
 // which comes either from the DHT or from our own check of its answer.
 
-import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { type ErrorCode, hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
 
 const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
@@ -55,6 +55,15 @@ export function skipMissingOrInvalid(error: unknown): undefined {
   }
 
   return undefined
+}
+
+/**
+ * Like `skipMissingOrInvalid`, but also skips a record that the mesh lacks while the edge is
+ * unreachable. It passes that error to `onOutage`, because an empty result then proves nothing.
+ */
+export function skipUnavailable(onOutage: (error: WaypostError) => void) {
+  return (error: unknown): undefined =>
+    hasErrorCode(error, 'edge-unreachable') ? void onOutage(error) : skipMissingOrInvalid(error)
 }
 
 function describeRefusal(reason: DhtRefusal): RefusalDetails {

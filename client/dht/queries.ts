@@ -1,11 +1,13 @@
-// All reads and writes of DHT records pass through this file. It queries the edge and the mesh in
-// parallel. Neither is trusted, so each answer is verified, which yields a `Verdict`. Whatever
-// fails a check is also counted as dropped in the client's metrics.
+// All reads and writes of DHT records pass through this file. Neither the edge nor the mesh is
+// trusted, so each answer is verified, which yields a `Verdict`. Whatever fails a check is also
+// counted as dropped in the client's metrics.
 //
-// A read uses the edge's value if that arrives in time, and otherwise the mesh's. If neither has a
-// value, the edge's verdict says why, or the mesh's if the edge is unreachable. Any verdict other
-// than `ok` or `nothing` makes the read throw. `#write` describes how the result of a write is
-// chosen.
+// The edge has every record, and the mesh has copies of some. So only the edge can confirm a write,
+// or say that a record does not exist.
+//
+// A read asks both in parallel. It uses the edge's value if that arrives in time, and otherwise the
+// mesh's. If neither has a value, the edge's verdict says why. Any verdict other than `ok` or
+// `nothing` makes the read throw.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
@@ -38,11 +40,10 @@ import { invalidAnswerError, isTemporary, refusedError, unverifiedError } from '
 const RETRY_WAIT_MS_MAX = 5_000
 const DHT_TRIES_MAX = 3
 /**
- * Records above this size are written to the mesh only when the edge is unavailable. Names and
- * announcements are always smaller than this, whereas copying a 64 KiB value to twenty nodes would
- * cost more than a megabyte.
+ * Records above this size are not copied to the mesh. Names and announcements are always smaller
+ * than this, whereas copying a 64 KiB value to twenty nodes would cost more than a megabyte.
  */
-const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
+const MESH_COPY_BYTES_MAX = 12 * KIB
 
 const ANY_REGION = ''
 
@@ -82,7 +83,7 @@ type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Valu
 /** The parts of the client that are needed to sign and verify records. */
 export interface DhtHost extends Pick<FeatureHost, 'suite'> {
   readonly edge: { readonly clock: EdgeClock }
-  readonly report: { dropped(reason: DhtDrop): void }
+  readonly report: Pick<FeatureHost['report'], 'failure'> & { dropped(reason: DhtDrop): void }
 }
 
 export interface FoundRecord {
@@ -119,13 +120,9 @@ export class DhtQueries {
     const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
     void this.#reportDisagreement(edgeVerdict, meshVerdict)
 
-    const found = valueOrThrow(await awaitBestVerdict(edgeVerdict, meshVerdict))
-    if (found !== undefined) {
-      return found
-    }
-
-    const { kind } = await edgeVerdict
-    return kind === 'unreachable' ? fallback : undefined
+    const verdict = await awaitBestVerdict(edgeVerdict, meshVerdict)
+    const isMissInOutage = verdict.kind === 'unreachable' && (await meshVerdict).kind === 'nothing'
+    return isMissInOutage && fallback !== undefined ? fallback : valueOrThrow(verdict)
   }
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
@@ -166,28 +163,23 @@ export class DhtQueries {
   }
 
   /**
-   * Writes to both sources. The edge's answer decides the outcome, unless the edge is unreachable
-   * or temporarily overloaded.
+   * Writes to the edge, and then copies the record to the mesh in the background. In the other
+   * order, neighbours would serve records that the edge has refused.
    */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check = (answer: DhtAnswer) => this.#checkStored(answer)
+    const verdict = await this.#verify(this.#queryEdge(request, signal), check)
 
-    const edgeVerdict = this.#verify(this.#queryEdge(request, signal), check)
-    const writeToMesh = () => this.#verify(this.#queryMesh(request, edgeVerdict, { signal }), check)
-
-    const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
-    const eagerWrite = isSmall ? writeToMesh() : undefined
-
-    const verdict = await edgeVerdict
-    // Success and permanent refusals settle the write. Otherwise the mesh may still store it.
-    const isPermanentRefusal = verdict.kind === 'refused' && !isTemporary(verdict.reason)
-    if (verdict.kind === 'ok' || isPermanentRefusal) {
-      return verdict
+    const isSmall = request.kind !== 'put' || request.record.length <= MESH_COPY_BYTES_MAX
+    if (verdict.kind === 'ok' && isSmall) {
+      this.#mesh.query(request, { signal }).catch((error) => {
+        if (!signal.aborted) {
+          this.#host.report.failure('copying a record to the mesh')(error)
+        }
+      })
     }
 
-    signal.throwIfAborted()
-    const meshVerdict = await (eagerWrite ?? writeToMesh())
-    return chooseVerdict(verdict, meshVerdict)
+    return verdict
   }
 
   /** Queries the edge, retrying if the refusal is temporary and the requested delay is short. */
@@ -427,17 +419,12 @@ async function awaitBestVerdict<Value>(
   const fromEdge =
     first.kind === 'ok' ? await withDeadline(edge, EDGE_GRACE_MS, () => UNREACHABLE) : await edge
 
-  return fromEdge.kind === 'ok' ? fromEdge : chooseVerdict(fromEdge, await mesh)
-}
-
-/** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
-function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
-  if (mesh.kind === 'ok') {
-    return mesh
+  if (fromEdge.kind === 'ok') {
+    return fromEdge
   }
 
-  const hasOnlyMeshAnswered = edge.kind === 'unreachable' && mesh.kind !== 'unreachable'
-  return hasOnlyMeshAnswered ? mesh : edge
+  const fromMesh = await mesh
+  return fromMesh.kind === 'ok' ? fromMesh : fromEdge
 }
 
 /** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
@@ -452,6 +439,6 @@ function valueOrThrow<Value>(verdict: Verdict<Value>): Value | undefined {
 
   throw (
     verdict.error ??
-    new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
+    new WaypostError('edge-unreachable', 'the edge gave no usable answer')
   )
 }

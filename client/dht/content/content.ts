@@ -5,7 +5,7 @@
 // To download large content, dag-reader.ts walks the tree, and download.ts gets the blocks that
 // this device lacks from the providers.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { makeValue, toTtlSeconds } from '../../../protocol/dht/crypto/record-signature.ts'
 import { DHT_TTL_MS_MAX, DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'
 import { readValue } from '../../../protocol/dht/records/record.ts'
@@ -113,7 +113,21 @@ export class ContentTransfers {
     // Only content that consists of a single block can be a value at the edge.
     const isSingleBlock = root.codec === RAW
     const mayBeAtEdge = !store.has(root) && isSingleBlock
-    const value = mayBeAtEdge ? await this.#findValue(root, signal) : undefined
+    let value: Uint8Array<ArrayBuffer> | undefined
+
+    try {
+      value = mayBeAtEdge ? await this.#findValue(root, signal) : undefined
+    } catch (outage) {
+      if (!hasErrorCode(outage, 'edge-unreachable')) {
+        throw outage
+      }
+
+      // The mesh may know a provider. If there is none, the edge may still have the value.
+      return this.#getTree(root, store, retrieval).catch((error) => {
+        throw hasErrorCode(error, 'not-found') ? outage : error
+      })
+    }
+
     if (value === undefined) {
       return this.#getTree(root, store, retrieval)
     }

@@ -1,6 +1,6 @@
 // Runs this client as a node of the mesh. It hosts the mesh machine, exchanges hellos with
 // connected peers, and turns each request of the DHT into one or more lookups. The DHT queries the
-// mesh alongside the edge, and relies on the mesh alone while no edge is reachable.
+// mesh alongside the edge, and reads from the mesh alone while no edge is reachable.
 // peer-discovery.ts finds the peers to connect to.
 
 import { hasErrorCode } from '../../../protocol/core/base/errors.ts'

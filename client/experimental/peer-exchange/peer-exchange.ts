@@ -27,7 +27,7 @@ import type {
   PeerExchangeInput,
   Verification,
 } from '../../../protocol/experimental/peer-exchange/types.ts'
-import { type FeatureHost, MachineRunner, nowMs, perPeer } from '../../core/index.ts'
+import { type FeatureHost, MachineRunner, nowMs, perPeer, responseError } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
 import { type KnownPeer, ownEdges } from '../../dht/index.ts'
 import {
@@ -110,12 +110,17 @@ export class PeerExchange {
 
   /**
    * Queries connected peers and the edge. Resolves to a sample of the known peers once all have
-   * answered, or after a timeout.
+   * answered, or after a timeout. Rejects if it knows none and the edge has failed.
    */
   async findPeers(limit: number, signal: AbortSignal): Promise<readonly KnownPeer[]> {
     const edgeQuery = this.#queryEdge(signal)
     this.queryPeers()
-    await edgeQuery
+
+    // Connected peers may still answer.
+    await edgeQuery.catch((error) => {
+      signal.throwIfAborted()
+      this.#host.report.failure('requesting peers from the edge')(error)
+    })
 
     // A peer that never answers leaves `#settled` pending, and then the deadline ends the wait.
     if (!this.#machine.isSettled) {
@@ -126,6 +131,10 @@ export class PeerExchange {
 
     signal.throwIfAborted()
     const sample = this.#machine.sample(limit, nowMs())
+    if (sample.length === 0) {
+      await edgeQuery // Only the edge can say that there are no peers.
+    }
+
     return sample.map(toKnownPeer).filter((peer) => peer !== undefined)
   }
 
@@ -141,22 +150,22 @@ export class PeerExchange {
     this.#settled = Promise.withResolvers()
   }
 
-  /** Adds the peers that the edge suggests. Does nothing if the edge does not answer. */
-  async #queryEdge(callSignal: AbortSignal): Promise<void> {
-    try {
-      const signal = AbortSignal.any([callSignal, AbortSignal.timeout(ANSWERS_TIMEOUT_MS)])
-      const response = await this.#host.edge.fetch('v1/bootstrap?peers=1', {
-        isBackground: true,
-        signal,
-      })
-      const { peers } = (await response.json()) as { readonly peers?: unknown }
-      this.#dispatch({ kind: 'sampleReceived', records: parseSampledRecords(peers) })
-    } catch (error) {
-      // Connected peers may still answer.
-      if (!callSignal.aborted) {
-        this.#host.report.failure('requesting peers from the edge')(error)
-      }
+  /** Adds the peers that the edge suggests. */
+  async #queryEdge(signal: AbortSignal): Promise<void> {
+    const { edge } = this.#host
+    const response = await edge.fetch('v1/bootstrap?peers=1', {
+      isBackground: true,
+      signal,
+      timeoutSignal: AbortSignal.timeout(ANSWERS_TIMEOUT_MS),
+    })
+    if (!response.ok) {
+      throw responseError(edge.url, response.status, await response.text())
     }
+
+    const { peers } = (await response.json().catch((cause) => {
+      throw new WaypostError('edge-unreachable', 'the edge gave no usable answer', { cause })
+    })) as { readonly peers?: unknown }
+    this.#dispatch({ kind: 'sampleReceived', records: parseSampledRecords(peers) })
   }
 
   #perform(effect: PeerExchangeEffect): void {

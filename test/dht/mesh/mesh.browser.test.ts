@@ -42,7 +42,7 @@ const resolves = ({ page }: PageClient, owner: PageClient) =>
     owner.id,
   )
 
-it('lets browsers publish and resolve names without an edge', async () => {
+it('lets browsers resolve names without an edge, but not publish them', async () => {
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
   await Promise.all(peers.map((peer) => peer.joins(edge.url, 'mesh')))
@@ -64,10 +64,9 @@ it('lets browsers publish and resolve names without an edge', async () => {
   await edge.kill()
   expect(await resolves(bob, alice)).toMatchObject({ value: 'the first', sequence: 1n })
   expect(await resolves(carol, alice)).toMatchObject({ value: 'the first', sequence: 1n })
-  await publishes(alice, 'the second')
-  expect(await resolves(bob, alice)).toMatchObject({ value: 'the second', sequence: 2n })
+  await expect(publishes(alice, 'the second')).rejects.toThrow('no answer from')
   await alice.dies()
-  expect(await resolves(carol, alice)).toMatchObject({ value: 'the second', sequence: 2n })
+  expect(await resolves(carol, alice)).toMatchObject({ value: 'the first', sequence: 1n })
 })
 
 it("lets browsers in different rooms become mesh neighbours without exposing them to each other's applications", async () => {
@@ -103,8 +102,7 @@ it("lets browsers in different rooms become mesh neighbours without exposing the
   expect(sent).toBe('peer-unreachable')
   await edge.kill()
   expect(await resolves(bob, alice)).toMatchObject({ value: 'to whoever asks', sequence: 1n })
-  await publishes(carol, 'I too')
-  expect(await resolves(alice, carol)).toMatchObject({ value: 'I too' })
+  expect(await resolves(carol, alice)).toMatchObject({ value: 'to whoever asks' })
 
   for (const peer of peers) {
     expect(await peer.page.evaluate(() => [tab.received, tab.events])).toEqual([[], []])
