@@ -3,6 +3,7 @@
 
 import type { Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
+import { getClientHandle } from './core/client-handle.ts'
 import { type ReplaceOptions, type ReplaceResult, runReplacement } from './features/users/api.ts'
 import type { DocumentMover } from './features/users/index.ts'
 
@@ -39,11 +40,12 @@ export {
  * @example
  * const { lost } = await replaceIdentity(waypost)
  */
-export function replaceIdentity(
+export async function replaceIdentity(
   waypost: Waypost,
   options: ReplaceOptions = {},
 ): Promise<ReplaceResult> {
-  return runReplacement(waypost, options, loadMover)
+  const { shared } = getClientHandle(waypost, 'replaceIdentity')
+  return shared.closeOnPurpose(runReplacement(waypost, options, loadMover))
 }
 
 /** The chunk is empty if the documents feature has been deleted from the repository. */

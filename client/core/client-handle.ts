@@ -85,7 +85,7 @@ export class ClientHandle implements ApplicationSide {
   /** What the application holds. Features see it only once the client is attached. */
   readonly api: ReadyWaypost
   readonly options: ClientOptions
-  readonly shared = new SharedResource<ClientEvents>(
+  readonly shared: SharedResource<ClientEvents> = new SharedResource<ClientEvents>(
     'this Waypost',
     ['status', 'access', 'keychange', 'close'],
     () => {},
@@ -107,7 +107,6 @@ export class ClientHandle implements ApplicationSide {
 
   readonly #startClient: StartClient
   #starting: Promise<void> | undefined
-  #isSigningOut = false
 
   constructor(options: ClientOptions, startClient: StartClient) {
     this.options = options
@@ -202,13 +201,7 @@ export class ClientHandle implements ApplicationSide {
 
   async #signOut(options: SignOutOptions | undefined): Promise<void> {
     const client = this.#readyClient ?? (await this.#waitForClient('signOut'))
-    this.#isSigningOut = true
-
-    try {
-      await client.signOut(options)
-    } finally {
-      this.#isSigningOut = false
-    }
+    await this.shared.closeOnPurpose(client.signOut(options))
   }
 
   /** A client that is ready closes us in the right order. One that is not is given up. */
@@ -231,8 +224,7 @@ export class ClientHandle implements ApplicationSide {
   }
 
   onClosing(error: WaypostError | undefined): void {
-    const isExpected = this.#isSigningOut || this.options.onSignedOut !== undefined
-    if (error?.code === 'signed-out' && isExpected) {
+    if (error?.code === 'signed-out' && this.options.onSignedOut !== undefined) {
       reportedErrors.add(error)
     }
 

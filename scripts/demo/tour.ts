@@ -320,6 +320,9 @@ const ban: Step = {
     narrator.highlight([network.first('server'), { name: 'stranger' }])
 
     const room = await abuser.room('lobby', PATIENT).ready
+    const states: string[] = []
+    room.on('state', (state) => states.push(state))
+
     await Promise.all(
       Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)),
     )
@@ -338,7 +341,7 @@ const ban: Step = {
 
     await network.request('/network/blacklist', listing)
     await narrator.until('the edge removed the abuser from the room', 2, () =>
-      sum([+(room.state === 'closed'), +(lobby.peers.length === 0)]),
+      sum([+states.includes('closed'), +(lobby.peers.length === 0)]),
     )
 
     const refusal = await abuser.room('lobby', PATIENT).ready.then(

@@ -44,6 +44,7 @@ export type HandleWithEvents<Events> = Omit<Handle, 'on' | 'ready'> & {
 /** On a server, a client is *idle* until the application awaits one of its handles. */
 export interface Starter {
   readonly isIdle: boolean
+  readonly shared: Pick<SharedResource<HandleEvents>, 'closingCalls'>
   start(): void
 }
 
@@ -59,6 +60,8 @@ export class SharedResource<Events extends HandleEvents> {
   isReady = false
   /** The handles on which `close()` has not been called. */
   readonly handles = new Set<OpenHandle<Events>>()
+  /** The calls of `closeOnPurpose` that are in progress. */
+  readonly closingCalls = new Set<Promise<unknown>>()
   /** Undefined until `end` is called. Resolves once the resource has been released. */
   whenReleased: Promise<unknown> | undefined
   /** Names the resource in error messages, as in "the room 'lobby'". */
@@ -211,6 +214,16 @@ export class SharedResource<Events extends HandleEvents> {
     }
 
     return this.whenReleased
+  }
+
+  /**
+   * Waits for a call that closes the resource with an error when it succeeds, as `signOut()` does.
+   * The application has asked for that, so the handles that close meanwhile log their error only if
+   * the call fails. For a client, this covers all of its handles.
+   */
+  closeOnPurpose<Result>(call: Promise<Result>): Promise<Result> {
+    this.closingCalls.add(call)
+    return call.finally(() => this.closingCalls.delete(call))
   }
 
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
@@ -448,9 +461,18 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       const isReported = isHeard() || reportedErrors.has(error)
       reportedErrors.add(error)
 
-      if (!isReported) {
-        const log = state === 'closed' ? logToConsole : warnOfDelay
-        log(error)
+      if (isReported) {
+        return
+      }
+
+      const { closingCalls, client } = this.resource
+      const calls = [...closingCalls, ...(client?.shared.closingCalls ?? [])]
+
+      if (state === 'closed') {
+        // This rejects at once if there are no such calls.
+        Promise.any(calls).catch(() => logToConsole(error))
+      } else {
+        warnOfDelay(error)
       }
     })
   }

@@ -352,15 +352,12 @@ export class ApplicationDocument {
       this.#update()
       await admit(resource.closed)
 
-      const onMembers = () => resource.emit('members', members?.list() ?? [])
       const members =
-        memberCode && new memberCode.MemberList(documents, replica, found.origin.name, onMembers)
+        memberCode && new memberCode.MemberList(documents, replica, found.origin.name, resource)
       this.engine = { documents, replica, members }
 
       this.#update()
-      if (members !== undefined) {
-        onMembers()
-      }
+      members?.emitMembers()
 
       return this.engine
     }

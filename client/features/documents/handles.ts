@@ -311,7 +311,7 @@ function createCommonApi(
           })
         }
 
-        await members.deleteDocument(options)
+        await source.resource.closeOnPurpose(members.deleteDocument(options))
       }),
 
     discardUnsent: async () => {
@@ -328,7 +328,7 @@ function createCommonApi(
       }
 
       const files = local.hasQueuedFiles ? await source.replica?.loadFiles() : undefined
-      await local.discard(async () => files?.discard())
+      await source.resource.closeOnPurpose(local.discard(async () => files?.discard()))
     },
   }
 }

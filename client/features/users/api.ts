@@ -245,11 +245,14 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
   await login?.assertRevocable('removing a device')
 
   const users = getUsers(waypost)
-  const wasListed = await users.removeDevice(deviceId)
-
   if (deviceId === (await users.deviceId())) {
-    await users.close(identityError('device-removed', 'this device has been removed'))
-  } else if (!wasListed) {
+    const close = () => users.close(identityError('device-removed', 'this device has been removed'))
+    const { shared } = getClientHandle(waypost, 'removeDevice')
+    return shared.closeOnPurpose(users.removeDevice(deviceId).then(close))
+  }
+
+  const wasListed = await users.removeDevice(deviceId)
+  if (!wasListed) {
     throw new WaypostError('not-found', 'there is no such device', {
       hint: 'Pass an `id` from `listDevices()`.',
     })
@@ -280,7 +283,8 @@ export async function signOutEverywhere(
     throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')
   }
 
-  await login.signOutEverywhere()
+  const { shared } = getClientHandle(waypost, 'signOutEverywhere')
+  await shared.closeOnPurpose(login.signOutEverywhere())
 }
 
 /**

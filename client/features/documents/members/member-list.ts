@@ -11,9 +11,9 @@ import { memberKeys } from '../../../../protocol/features/documents/crypto/membe
 import { type LogEntry, ROLES } from '../../../../protocol/features/documents/entry.ts'
 import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
 import type { UserRecord } from '../../../../protocol/features/users/directory.ts'
-import { type CallOptions, checkChoice, loadCode } from '../../../core/index.ts'
+import { type CallOptions, checkChoice, loadCode, type Resource } from '../../../core/index.ts'
 import { getExtensions } from '../../../core/internals.ts'
-import type { DocumentMember, DocumentMembers, Role } from '../api.ts'
+import type { DocumentMember, DocumentMembers, Role, PrivateDocumentEvents } from '../api.ts'
 import { formatUrl, parseUrl } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
@@ -36,7 +36,7 @@ export class MemberList implements DocumentMembers {
   readonly #documents: OpenDocuments
   readonly #replica: Replica
   readonly #name: string | undefined
-  readonly #onChange: () => void
+  readonly #resource: Resource<PrivateDocumentEvents>
   #knownStatus: SyncStatus
 
   /** The members about whom we have asked the directory since the document was opened. */
@@ -51,12 +51,12 @@ export class MemberList implements DocumentMembers {
     documents: OpenDocuments,
     replica: Replica,
     name: string | undefined,
-    onChange: () => void,
+    resource: Resource<PrivateDocumentEvents>,
   ) {
     this.#documents = documents
     this.#replica = replica
     this.#name = name
-    this.#onChange = onChange
+    this.#resource = resource
 
     this.#knownStatus = replica.status
     this.#identifyMembers()
@@ -70,11 +70,15 @@ export class MemberList implements DocumentMembers {
     this.#knownStatus = status
 
     if (hasNewAcl || hasLostAccess(status) !== hasLostAccess(before)) {
-      this.#onChange()
+      this.emitMembers()
     }
     if (hasNewAcl || status.isSynced !== before.isSynced) {
       this.#identifyMembers()
     }
+  }
+
+  emitMembers(): void {
+    this.#resource.emit('members', this.list())
   }
 
   list(): DocumentMember[] {
@@ -196,7 +200,8 @@ export class MemberList implements DocumentMembers {
 
     // Removing oneself is leaving, which needs no admin.
     if (ids.some((id) => peerIdText(id) === this.#replica.host.self.id)) {
-      return this.#change('remove', (changes) => changes.leave(), limits)
+      const leaving = this.#change('remove', (changes) => changes.leave(), limits)
+      return this.#resource.closeOnPurpose(leaving)
     }
 
     // A member can have several slots, and can move to a new one meanwhile by replacing its key. So
@@ -335,7 +340,7 @@ export class MemberList implements DocumentMembers {
       const userIdsJson = JSON.stringify(this.list().map(({ userId }) => userId))
       if (foundUserId !== listedUserId && userIdsJson !== this.#userIdsJson) {
         this.#userIdsJson = userIdsJson
-        this.#onChange()
+        this.emitMembers()
       }
     }
   }
