@@ -180,7 +180,7 @@ export class ClientHandle implements ApplicationSide {
 
     const showState = () => {
       const isCutOff = edges.hasOutage && !edges.isOnline
-      this.shared.setState(isCutOff ? 'offline' : 'online', undefined, true)
+      this.shared.setState(isCutOff ? 'offline' : 'online', edges.loadError, true)
     }
 
     edges.events.add('online', showState)

@@ -14,6 +14,7 @@ import { RoomRegistry } from '../rooms/room-registry.ts'
 import type { ClientEvents, Contact, ReadyWaypost, SignOutOptions, Status, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import { waitForDelays } from './base/handles.ts'
+import type { FailureDisplay } from './base/lazy-code.ts'
 import type { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { watchNetwork, watchPageHide } from './base/platform.ts'
@@ -34,7 +35,7 @@ import type { PeerStream } from './streams/stream.ts'
 /** What the application holds of its client. client-handle.ts implements it. */
 export interface ApplicationSide {
   readonly api: ReadyWaypost
-  readonly shared: { readonly isReady: boolean }
+  readonly shared: FailureDisplay & { readonly isReady: boolean }
   readonly scope: { readonly listeners: Listeners<ClientEvents> }
   readonly channels: Channels<Contact>
   readonly sender: ClientSender
@@ -238,7 +239,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #ensureStreams = lazy(async () => {
     // A stream's message may be waiting for this code, and dropping it would corrupt every stream
     // on its link. So we retry the download for as long as the client is open.
-    const code = await loadStreams({ retryWhile: () => !this.isClosed })
+    const code = await loadStreams({ retryWhile: () => !this.isClosed, shownOn: this.application.shared })
     if (this.closedError) {
       throw this.closedError
     }

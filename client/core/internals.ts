@@ -35,7 +35,7 @@ export { mergePresence } from './base/presence.ts'
 export { delayClose, getOpenHandle, reportedErrors, SharedResource } from './base/handles.ts'
 export { keepTrying } from './base/keep-trying.ts'
 export { getOpenRoom } from '../rooms/open-room.ts'
-export { withDownloadTimeout } from './base/lazy-code.ts'
+export { asLoadError, withDownloadTimeout } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.
 export type { Identity } from './identity/identity.ts'

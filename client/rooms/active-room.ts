@@ -16,7 +16,7 @@ import type { EndReason, RoomEvent, RoomEventOf } from '../../protocol/rooms/cli
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import type { HandleState } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
-import { loadCode } from '../core/base/lazy-code.ts'
+import { type FailureDisplay, loadCode } from '../core/base/lazy-code.ts'
 import type { RoomStatus } from '../core/base/status-report.ts'
 import { errorForEndReason } from '../core/edge/socket-error.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
@@ -44,13 +44,14 @@ export interface ActiveRoomOwner extends ClientServices {
 
 /** The application's side of the room. */
 export interface ApplicationView {
+  readonly shared: FailureDisplay
   /** Answers the members' requests for keys and lost broadcasts, also while we are leaving. */
   readonly transport: RoomTransport
   /** Receives the events about members and messages, after the links have been updated. */
   onEvent(event: RoomEvent): void
   /** `error` is the cause if the connection has ended although we did not leave the room. */
   stateChanged(state: HandleState, error?: WaypostError): void
-  /** An attempt has failed before we have ever entered the room. The connection tries again. */
+  /** An attempt to enter the room, or to return to it, has failed. The connection tries again. */
   onJoinFailed(error: WaypostError): void
   /** The socket has closed for good, so nothing more can be sent. */
   onSocketEnded(error: WaypostError): void
@@ -155,8 +156,8 @@ export class ActiveRoom {
 
     // This gives the connection the room's address, our proof of the password, and its filter.
     if (password !== undefined) {
-      const retryWhile = () => this.#leaving === undefined
-      const code = await loadCode(() => import('./password-filter.ts'), { retryWhile })
+      const options = { retryWhile: () => this.#leaving === undefined, shownOn: this.#view?.shared }
+      const code = await loadCode(() => import('./password-filter.ts'), options)
       this.#passwordFilter = await code.protectRoom(
         { password, connection },
         this.#credentials,

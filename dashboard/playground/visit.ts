@@ -26,7 +26,13 @@ export function loadVisit(): Visit {
 function loadSecret(name: string): string {
   const key = `waypost-playground-${name}`
   const secret = localStorage.getItem(key) ?? crypto.randomUUID()
-  localStorage.setItem(key, secret)
+
+  try {
+    localStorage.setItem(key, secret)
+  } catch {
+    // The storage is full, so the next visit starts afresh.
+  }
+
   return secret
 }
 

@@ -55,8 +55,17 @@ const COLORS = ['#1971c2', '#c2255c', '#6741d9', '#0b7285', '#c2410c', '#087f5b'
 /** Returns a name such as "Curious Fox", which this tab keeps across reloads. */
 export function guestName(): string {
   const pick = (words: string[]) => words[Math.floor(Math.random() * words.length)]
-  sessionStorage.guest ??= `${pick(MOODS)} ${pick(Object.keys(ANIMALS))}`
-  return sessionStorage.guest
+  return remember(sessionStorage, 'guest', `${pick(MOODS)} ${pick(Object.keys(ANIMALS))}`)
+}
+
+/** Returns the stored value, or else stores this one. A full storage only makes us forget it. */
+function remember(storage: Storage, key: string, value: string): string {
+  try {
+    storage[key] ??= value
+    return storage[key]
+  } catch {
+    return value
+  }
 }
 
 /**
@@ -128,10 +137,10 @@ export function showError(error?: Error): void {
  */
 export function secretInUrl(): string {
   // A document opens fastest if its password is a UUID, but only secure pages can generate one.
-  localStorage.secret ??= isSecureContext
+  const secret = isSecureContext
     ? crypto.randomUUID()
     : crypto.getRandomValues(new Uint32Array(4)).join('-')
-  history.replaceState(null, '', location.hash || `#${localStorage.secret}`)
+  history.replaceState(null, '', location.hash || `#${remember(localStorage, 'secret', secret)}`)
   window.onhashchange = () => location.reload()
 
   return location.hash.slice(1)

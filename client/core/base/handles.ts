@@ -23,6 +23,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.ts'
 import { nowMs } from './clock.ts'
 import { setDeadline } from './deadline.ts'
+import { asLoadError } from './lazy-code.ts'
 import { Listeners, logToConsole } from './listeners.ts'
 import { checkOptions } from './options.ts'
 
@@ -114,10 +115,26 @@ export class SharedResource<Events extends HandleEvents> {
     }
   }
 
-  /** Shows why an attempt to get ready has failed. A repeated failure is no change. */
+  /**
+   * Shows why an attempt to get ready has failed, or later that code does not load. A repeated
+   * failure is no change.
+   */
   setFailure(error: WaypostError): void {
-    if (!this.isReady && error.message !== this.error?.message) {
+    if (error.message === this.error?.message) {
+      return
+    }
+
+    if (!this.isReady) {
       this.setState('offline', error)
+    } else if (asLoadError(error)) {
+      this.setState(this.state, error)
+    }
+  }
+
+  /** A resource that is not ready keeps its error until it is. */
+  clearFailure(error: WaypostError): void {
+    if (this.isReady && error === this.error) {
+      this.setState(this.state)
     }
   }
 
@@ -433,12 +450,13 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Logs why the handle has closed, or the first reason why it is not ready, unless the application
+   * Logs why the handle has closed, or the first reason why it is held up, unless the application
    * learns that in another way. One error can close many handles, and is logged at most once.
    */
   #logUnlessReported(): void {
     const { state, error, isReady } = this.#status
-    const isNews = state === 'closed' || (!isReady && !this.#hasLoggedFailure)
+    const isHeldUp = !isReady || asLoadError(error) !== undefined
+    const isNews = state === 'closed' || (isHeldUp && !this.#hasLoggedFailure)
     if (error === undefined || !isNews || this.#exposed === undefined) {
       return
     }

@@ -21,6 +21,33 @@ export interface LoadOptions {
    * there is no caller who could get the error and try again.
    */
   readonly retryWhile?: () => boolean
+  /** The resource whose handles show the error while `retryWhile` repeats the download. */
+  readonly shownOn?: FailureDisplay | undefined
+}
+
+export interface FailureDisplay {
+  setFailure(error: WaypostError): void
+  clearFailure(error: WaypostError): void
+}
+
+const loadErrors = new WeakSet<object>()
+
+/**
+ * Returns the error if it comes from `loadCode`. Unlike an outage, that may last until the page is
+ * reloaded, so even a handle that is ready shows it.
+ */
+export function asLoadError(error: unknown): WaypostError | undefined {
+  return loadErrors.has(error as object) ? (error as WaypostError) : undefined
+}
+
+function createLoadError(cause: unknown): WaypostError {
+  const error = new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, {
+    cause,
+    hint: 'Check the network connection. If a new release has replaced the scripts of this site, reload the page.',
+  })
+
+  loadErrors.add(error)
+  return error
 }
 
 /**
@@ -33,18 +60,28 @@ export interface LoadOptions {
  */
 export async function loadCode<Code>(
   download: () => Promise<Code>,
-  { retryWhile }: LoadOptions = {},
+  { retryWhile, shownOn }: LoadOptions = {},
 ): Promise<Code> {
+  let error: WaypostError | undefined
+
   for (let failures = 1; ; failures++) {
     try {
-      return await download()
+      const code = await download()
+      if (error !== undefined) {
+        shownOn?.clearFailure(error)
+      }
+
+      return code
     } catch (cause) {
-      const shouldRetry = retryWhile?.() ?? failures < DEFAULT_ATTEMPTS
+      const isLasting = failures >= DEFAULT_ATTEMPTS
+      const shouldRetry = retryWhile?.() ?? !isLasting
       if (!shouldRetry) {
-        throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, {
-          cause,
-          hint: 'Check the network connection. If a new release has replaced the scripts of this site, reload the page.',
-        })
+        throw createLoadError(cause)
+      }
+
+      if (isLasting && shownOn !== undefined) {
+        error ??= asLoadError(cause) ?? createLoadError(cause)
+        shownOn.setFailure(error)
       }
     }
 

@@ -319,7 +319,10 @@ export class NamedChannel<From extends Contact> {
     message: ReceivedContent<From>,
     schema: Schema<unknown> | undefined,
   ): Promise<SchemaResult | undefined> {
-    return loadCode(loadCompression, { retryWhile: () => !this.#channels.owner.isClosed }).then(
+    const { owner } = this.#channels
+    const options = { retryWhile: () => !owner.isClosed, shownOn: owner.shared }
+
+    return loadCode(loadCompression, options).then(
       (code) => code.decompressAndCheck(message, (value) => runSchema(schema, value)),
       () => undefined,
     )

@@ -21,7 +21,7 @@ import {
   REFUSAL,
   RENEW_LEASE_PREFIX,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { loadCode } from '../base/lazy-code.ts'
+import { asLoadError, loadCode } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import { errorForCloseCode, type FailedOutcome, isTemporaryError } from './socket-error.ts'
@@ -324,6 +324,7 @@ export class EdgeSocket {
   /** Called when an attempt has failed, or an accepted socket has broken. */
   onLost(): void {
     const outcome = this.#describeFailure()
+    this.#options.edges.loadError ??= asLoadError(this.cause)
     this.#markDisconnected()
     this.#options.edges.recordOutcome(this.edge, outcome)
   }

@@ -174,7 +174,7 @@ export class Edge {
    * 2. If `room` is given, a signed request, which the room accepts in place of a pass.
    * 3. A new pass, which we request over HTTP.
    *
-   * Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
+   * Rejects with `edge-unreachable` or `not-allowed`, and when the signal aborts.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     // `get` never rejects, because it treats a failed read as a missing pass.

@@ -68,6 +68,8 @@ export class Edges {
   ])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
+  /** Set if missing code has kept a socket from connecting since one was last accepted. */
+  loadError: WaypostError | undefined
   readonly #diagnoses = new Map<Edge, Promise<void>>()
   #openSockets = 0
   /** True if the latest change was that a socket closed. */
@@ -106,6 +108,7 @@ export class Edges {
   /** Call this when an edge has accepted a socket. */
   addSocket(edge: Edge): void {
     this.#openSockets++
+    this.loadError = undefined
     this.events.emit('online', true, this.hasOutage)
 
     if (this.#awaitsReconnection) {

@@ -166,6 +166,8 @@ interface DiagnosedEdge extends RequestTarget {
   readonly isKnown: boolean
   /** Carries the sockets' traffic over HTTP. `diagnose` sets it while WebSockets are blocked. */
   tunnel: TunnelTransport | undefined
+  /** Explains the failure of the next socket. */
+  infoError: WaypostError | undefined
   /** Requests the edge's description, and keeps any error to explain the socket's failure. */
   refreshInfo(signal: AbortSignal): Promise<unknown>
   /** Like `refreshInfo`, but shares one request among all callers. */
@@ -216,7 +218,11 @@ export async function diagnose(edge: DiagnosedEdge, failure: SocketFailure): Pro
   // No proxy can be in the way of a client inside the edge.
   const mayNeedTunnel = doesHttpWork && edge.tunnel === undefined && !isInsideEdge(edge)
   if (mayNeedTunnel && (await blocksWebSockets(edge))) {
-    const { TunnelTransport } = await loadTunnel()
+    const { TunnelTransport } = await loadTunnel().catch((error) => {
+      edge.infoError = error
+      throw error
+    })
+
     edge.tunnel = new TunnelTransport(edge, {
       probe: () => answersWebSocket(edge),
       onRestored: () => {

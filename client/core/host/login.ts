@@ -217,7 +217,7 @@ async function logIn(
 /** Closes the client when its login ends, and keeps track of the device's last user. */
 function followLogin(client: WaypostClient, session: LoginSession, lastUser: LastUser): void {
   const { failures } = client.parts
-  lastUser.set(formatUser(session))
+  lastUser.set(formatUser(session), failures.reporter('remembering the user'))
 
   // Another tab has seen a different login, so we check ours instead of waiting for the next token.
   const stopWatching = lastUser.watch(() => {
@@ -452,8 +452,14 @@ class LastUser {
     return user && formatUser(user)
   }
 
-  set(user: string): void {
-    this.#storage?.setItem(this.#key, user)
+  /** If the storage is full, the device has no last user, and so cannot start offline. */
+  set(user: string, onFailure: (error: unknown) => void): void {
+    try {
+      this.#storage?.setItem(this.#key, user)
+    } catch (error) {
+      this.#storage?.removeItem(this.#key)
+      onFailure(error)
+    }
   }
 
   /** Does nothing if another user has logged in since. */

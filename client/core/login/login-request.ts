@@ -105,8 +105,13 @@ export function sendFirstRequestOfPage(
   return sendFirstRequest(auth, options, previousUser)
 }
 
+/** A browser that denies access to `localStorage` throws, or has null in its place. */
 export function pageStorage(): Storage | undefined {
-  return typeof document === 'undefined' ? undefined : globalThis.localStorage
+  try {
+    return typeof document === 'undefined' ? undefined : (globalThis.localStorage ?? undefined)
+  } catch {
+    return undefined
+  }
 }
 
 /** Returns the key under which `localStorage` has the last user. */

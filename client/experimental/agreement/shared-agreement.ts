@@ -15,7 +15,7 @@ import { kindOfKey } from '../../../protocol/experimental/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { EDGE, type SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
 import type { Endpoint, FeatureHost, OpenHandle, Resource } from '../../core/index.ts'
-import { getLinks, lockLostError } from '../../core/internals.ts'
+import { asLoadError, getLinks, lockLostError } from '../../core/internals.ts'
 import { createAccess, registerAccess } from './access.ts'
 import type { AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { ApprovalRequests } from './approvals.ts'
@@ -170,7 +170,8 @@ export class SharedAgreement {
 
     const presentValidators = [...present].filter((peer) => epoch.isValidator(peer))
     const hasQuorum = presentValidators.length >= epoch.quorum
-    const error = hasQuorum ? undefined : haltedError(missing, this.#host.self.id)
+    const halted = hasQuorum ? undefined : haltedError(missing, this.#host.self.id)
+    const error = asLoadError(this.#edge.disconnectCause) ?? halted
 
     // An unchanged error stays the same object, so that it does not look like a new state.
     const isSameError = error?.message === this.#resource.error?.message

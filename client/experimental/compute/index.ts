@@ -128,7 +128,7 @@ function followRoom<Presence extends object>(
 ): void {
   const update = () => {
     if (room.state !== 'closed') {
-      resource.setState(room.state)
+      resource.setState(room.state, room.error)
     }
 
     if (!peers.closeSignal.aborted) {

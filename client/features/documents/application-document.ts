@@ -22,6 +22,7 @@ import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'
 import { Listeners, loadCode, oncePer, type Resource, type Waypost } from '../../core/index.ts'
 import {
+  asLoadError,
   delayClientUntil,
   delayClose,
   type EarlyStorage,
@@ -165,7 +166,8 @@ export class ApplicationDocument {
   #keyMissing = Promise.withResolvers<void>()
 
   #loss: WaypostError | undefined
-  #isRoomOffline = false
+  /** Set while the document's room is not online. */
+  #offlineRoom: { readonly error: WaypostError | undefined } | undefined
   #reported: readonly unknown[]
 
   constructor(
@@ -225,8 +227,8 @@ export class ApplicationDocument {
   }
 
   /** A room's document is online only while its room is. */
-  setRoomOffline(isOffline: boolean): void {
-    this.#isRoomOffline = isOffline
+  setRoomOffline(isOffline: boolean, error: WaypostError | undefined): void {
+    this.#offlineRoom = isOffline ? { error } : undefined
     this.#update()
   }
 
@@ -250,7 +252,7 @@ export class ApplicationDocument {
       (status ? status.isSynced || local.hadContent : this.#earlyStorage)
     ) {
       resource.setState(
-        status?.isSynced && !this.#isRoomOffline ? 'online' : 'offline',
+        status?.isSynced && !this.#offlineRoom ? 'online' : 'offline',
         error,
         true,
       )
@@ -280,12 +282,16 @@ export class ApplicationDocument {
 
   #findReplicaError({ status, error, connectionError }: Replica): WaypostError | undefined {
     if (this.resource.isReady || (this.engine && (this.local.hadContent || status.hasEnded))) {
-      return error
+      return error ?? (status.hasEnded ? undefined : this.#findLoadError(connectionError))
     }
 
     // If the edge knows none of our keys, waiting for admission ends with a better error.
     const isUnknown = status.problem === 'refused' && status.refusal === undefined
     return (isUnknown ? undefined : error) ?? (status.lossCount > 0 ? connectionError : undefined)
+  }
+
+  #findLoadError(connectionError: WaypostError | undefined): WaypostError | undefined {
+    return asLoadError(connectionError) ?? asLoadError(this.#offlineRoom?.error)
   }
 
   #findLocalError(): WaypostError | undefined {
@@ -300,7 +306,7 @@ export class ApplicationDocument {
       return problemError('read-only')
     }
 
-    return this.#earlyStorage ? undefined : this.#failure
+    return this.#earlyStorage ? asLoadError(this.#failure) : this.#failure
   }
 
   // ---- starting ---------------------------------------------------------------------------------

@@ -77,7 +77,7 @@ export function createRoomDocument<Presence extends object>(
 
   getOpenHandle(room, 'openDocument').follow(released.signal, ({ state, error }) => {
     if (state !== 'closed') {
-      source.setRoomOffline(state !== 'online')
+      source.setRoomOffline(state !== 'online', error)
     } else if (error !== undefined && source.isInUse) {
       // An editor may still be attached, so the document keeps saving until it is closed.
       lifetime.setState('closed', error)

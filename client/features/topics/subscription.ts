@@ -101,7 +101,7 @@ export class Subscription {
       onLost: () => {
         this.#runner.dispatch({ kind: 'relayLost' })
 
-        if (this.#resource.isReady) {
+        if (this.#resource.state === 'online') {
           this.#resource.setState('offline')
         } else {
           this.#resource.setFailure(this.#relay.toUnreachableError())

@@ -239,8 +239,7 @@ describe('a pass request over HTTP', () => {
     server.stop()
     const edge = edgeAt(server.url)
     await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
-    await expect(edge.pass({ signal: AbortSignal.abort() })).rejects.toMatchObject({
-      code: 'aborted',
-    })
+    const signal = AbortSignal.abort()
+    await expect(edge.pass({ signal })).rejects.toBe(signal.reason)
   })
 })
