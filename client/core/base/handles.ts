@@ -61,7 +61,7 @@ export class SharedResource<Events extends HandleEvents> {
   isReady = false
   /** The handles on which `close()` has not been called. */
   readonly handles = new Set<OpenHandle<Events>>()
-  /** The calls of `closeOnPurpose` that are in progress. */
+  /** The calls of `closeOnPurpose` that are in progress, or have succeeded. */
   readonly closingCalls = new Set<Promise<unknown>>()
   /** Undefined until `end` is called. Resolves once the resource has been released. */
   whenReleased: Promise<unknown> | undefined
@@ -235,12 +235,17 @@ export class SharedResource<Events extends HandleEvents> {
 
   /**
    * Waits for a call that closes the resource with an error when it succeeds, as `signOut()` does.
-   * The application has asked for that, so the handles that close meanwhile log their error only if
-   * the call fails. For a client, this covers all of its handles.
+   * The application has asked for that, so the handles log their error only if
+   * the call fails. For a client, this covers all of its handles. Pass `willClose` if the call can also succeed without closing anything.
    */
-  closeOnPurpose<Result>(call: Promise<Result>): Promise<Result> {
+  closeOnPurpose<Result>(call: Promise<Result>, willClose = () => true): Promise<Result> {
+    const forget = () => this.closingCalls.delete(call)
+
+    // We keep a successful call, because the closing may follow it.
     this.closingCalls.add(call)
-    return call.finally(() => this.closingCalls.delete(call))
+    call.then(() => willClose() || forget(), forget)
+
+    return call
   }
 
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */

@@ -287,7 +287,8 @@ export class ApplicationDocument {
 
     // If the edge knows none of our keys, waiting for admission ends with a better error.
     const isUnknown = status.problem === 'refused' && status.refusal === undefined
-    return (isUnknown ? undefined : error) ?? (status.lossCount > 0 ? connectionError : undefined)
+    const failure = status.lossCount > 0 ? connectionError : asLoadError(connectionError)
+    return (isUnknown ? undefined : error) ?? failure
   }
 
   #findLoadError(connectionError: WaypostError | undefined): WaypostError | undefined {

@@ -328,7 +328,8 @@ function createCommonApi(
       }
 
       const files = local.hasQueuedFiles ? await source.replica?.loadFiles() : undefined
-      await source.resource.closeOnPurpose(local.discard(async () => files?.discard()))
+      const discarding = local.discard(async () => files?.discard())
+      await source.resource.closeOnPurpose(discarding, () => local.isDiscarded)
     },
   }
 }

@@ -11,16 +11,7 @@ import { isInNextEntry } from '../../../protocol/features/documents/append-sched
 import { encodeLogEntry } from '../../../protocol/features/documents/entry.ts'
 import type { DocumentFrame, LogPage } from '../../../protocol/features/documents/frames.ts'
 import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
-import type {
-  AclCall,
-  Job,
-  LogRow,
-  SyncCall,
-  SyncEffect,
-  SyncInput,
-  SyncJobs,
-  SyncStatus,
-} from '../../../protocol/features/documents/sync-types.ts'
+import { SyncFailure, type AclCall, type Job, type LogRow, type SyncCall, type SyncEffect, type SyncInput, type SyncJobs, type SyncStatus } from '../../../protocol/features/documents/sync-types.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -319,7 +310,15 @@ export class Replica {
       this.#replaceRows(Infinity)
     },
 
-    buildChange: async (change) => (await this.loadAclChanges())[change](),
+    buildChange: async (change) => {
+      // The machine tries again, and meanwhile this is our `connectionError`.
+      const changes = await this.loadAclChanges().catch((error) => {
+        throw new SyncFailure(undefined, { error, isPermanent: false })
+      })
+
+      return changes[change]()
+    },
+
     buildForCall: (call) => call.build().catch((error: Error) => error),
     appendAclEntry: (entry, firstUnreadSeq = 0) => this.#log.append({ entry }, { firstUnreadSeq }),
     appendRun: (run) => this.#log.appendRun(run),

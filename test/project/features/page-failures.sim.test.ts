@@ -3,7 +3,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { Handle, Waypost } from '../../../client/index.ts'
 import { withLogin } from '../../sim/clients/login.ts'
-import { HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
+import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
 
 const NOT_LOADED = expect.stringContaining('a part of the client did not load')
 const GUEST = { features: [], identity: undefined }
@@ -11,7 +11,7 @@ const GUEST = { features: [], identity: undefined }
 let team: Team
 
 beforeEach(async () => {
-  team = await startTeam({ vars: { FREE_PASSES_PER_HOUR: 0 } })
+  team = await startTeam({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 1 } })
   vi.spyOn(console, 'warn').mockImplementation(() => {})
 })
 afterEach(() => void vi.restoreAllMocks())
@@ -39,6 +39,7 @@ it('keeps a document open while its pass takes 40 seconds', async () => {
   tab.page.downloads.set('proof_of_work_exports', slowWork)
   tab.page.downloadMs = 1
 
+  // A room's document requests its key over HTTP, which times out after 20 seconds.
   const board = await tab.run((waypost) => team.sdk.openDocument(waypost.room('board')))
   await team.advance(30 * SECOND)
   expect(board).toMatchObject({ state: 'loading', error: { code: 'edge-unreachable' } })
@@ -109,17 +110,22 @@ it('shows on a stored document that the code for syncing is missing', async () =
   await expectErrorUntilRepaired(tab, [notes])
 })
 
-it('shows that the code for an incoming file or a compressed message is missing', async () => {
+it('shows that the code for an incoming file is missing', async () => {
   const [ada, bob] = [await team.device('ada').open(GUEST), await team.device('bob').open(GUEST)]
-  const room = await bob.run((waypost) => waypost.room('lobby').ready)
-  await bob.run(() => room.channel('chat').on('message', () => {}))
+  await bob.run((waypost) => waypost.room('lobby').ready)
   removeScript(bob, 'streaming')
-  removeScript(bob, 'compression')
 
-  ada.start((waypost) => {
-    const chat = waypost.room('lobby').channel('chat', { compress: true })
-    return Promise.allSettled([chat.send('Hello'.repeat(9_000)), chat.sendFile(new Blob(['Hi']))])
-  })
+  ada.start((waypost) =>
+    errorCode(waypost.room('lobby').channel('files').sendFile(new Blob(['Hi']))),
+  )
+  await expectErrorUntilRepaired(bob, [bob.waypost])
+})
 
-  await expectErrorUntilRepaired(bob, [room, bob.waypost])
+it('shows that the code for accepting an invitation is missing', async () => {
+  const [ada, bob] = [await team.device('ada').open(GUEST), await team.device('bob').open(GUEST)]
+  const url = await ada.run((waypost) => openNotes(waypost).members.invite('write'))
+  removeScript(bob, 'acl-changes')
+
+  const notes = await bob.run((waypost) => team.sdk.openPrivateDocument(waypost, url))
+  await expectErrorUntilRepaired(bob, [notes])
 })

@@ -60,11 +60,18 @@ export const KEY_SIZES: KeySizes = {
   signature: 64,
 }
 
-/** The solver uses the real SHA-256, so the simulated one would reject any actual work. */
-const NODE_ID_DIFFICULTY = /(?<=const DHT_NODE_PROOF_OF_WORK_BITS = )\d+/
+/**
+ * The solver of proofs of work has its own SHA-256, whose results the simulated hash would reject.
+ * So any proof counts as valid, and a node id of the DHT needs no work.
+ */
+function withoutProofsOfWork(source: string): string {
+  return source
+    .replace('leadingZeros(digest) < challenge.bits', 'false')
+    .replace(/(?<=const DHT_NODE_PROOF_OF_WORK_BITS = )\d+/, '0')
+}
 
 function sourceOf(path: string, sizes: KeySizes): string {
-  const source = readFileSync(path, 'utf8').replace(NODE_ID_DIFFICULTY, '0')
+  const source = withoutProofsOfWork(readFileSync(path, 'utf8'))
   if (!withForwardSlashes(path).endsWith('/crypto/suite.ts')) {
     return source
   }
