@@ -239,7 +239,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #ensureStreams = lazy(async () => {
     // A stream's message may be waiting for this code, and dropping it would corrupt every stream
     // on its link. So we retry the download for as long as the client is open.
-    const code = await loadStreams({ retryWhile: () => !this.isClosed, shownOn: this.application.shared })
+    const code = await loadStreams({
+      retryWhile: () => !this.isClosed,
+      shownOn: this.application.shared,
+    })
     if (this.closedError) {
       throw this.closedError
     }

@@ -107,7 +107,8 @@ export class Announcements {
         ? await provider.provide(capabilityAddresses, ttlMs, signal)
         : NEVER
 
-    // A write that fails may still have replaced the last announcement, so no call may rely on that.
+    // A write that fails may still have replaced the last announcement, so no call may rely on
+    // that.
     this.#latest &&= { ...this.#latest, comparedBytes: NO_BYTES }
 
     const published = await records.publish(

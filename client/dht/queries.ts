@@ -437,8 +437,5 @@ function valueOrThrow<Value>(verdict: Verdict<Value>): Value | undefined {
     return undefined
   }
 
-  throw (
-    verdict.error ??
-    new WaypostError('edge-unreachable', 'the edge gave no usable answer')
-  )
+  throw verdict.error ?? new WaypostError('edge-unreachable', 'the edge gave no usable answer')
 }

@@ -235,8 +235,9 @@ export class SharedResource<Events extends HandleEvents> {
 
   /**
    * Waits for a call that closes the resource with an error when it succeeds, as `signOut()` does.
-   * The application has asked for that, so the handles log their error only if
-   * the call fails. For a client, this covers all of its handles. Pass `willClose` if the call can also succeed without closing anything.
+   * The application has asked for that, so the handles log their error only if the call fails. For
+   * a client, this covers all of its handles. Pass `willClose` if the call can also succeed without
+   * closing anything.
    */
   closeOnPurpose<Result>(call: Promise<Result>, willClose = () => true): Promise<Result> {
     const forget = () => this.closingCalls.delete(call)

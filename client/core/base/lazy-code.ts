@@ -41,10 +41,14 @@ export function asLoadError(error: unknown): WaypostError | undefined {
 }
 
 function createLoadError(cause: unknown): WaypostError {
-  const error = new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, {
-    cause,
-    hint: 'Check the network connection. If a new release has replaced the scripts of this site, reload the page.',
-  })
+  const error = new WaypostError(
+    'edge-unreachable',
+    `a part of the client did not load: ${cause}`,
+    {
+      cause,
+      hint: 'Check the network connection. If a new release has replaced the scripts of this site, reload the page.',
+    },
+  )
 
   loadErrors.add(error)
   return error

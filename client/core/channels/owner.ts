@@ -29,7 +29,10 @@ interface EveryOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */
   readonly room: string
   /** The application's calls wait until this is ready, before they ask the owner for anything. */
-  readonly shared: Pick<SharedResource<HandleEvents>, 'isReady' | 'whenReady' | 'setFailure' | 'clearFailure'>
+  readonly shared: Pick<
+    SharedResource<HandleEvents>,
+    'isReady' | 'whenReady' | 'setFailure' | 'clearFailure'
+  >
   /**
    * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
    * route that the message took.

@@ -251,11 +251,7 @@ export class ApplicationDocument {
       resource.isReady ||
       (status ? status.isSynced || local.hadContent : this.#earlyStorage)
     ) {
-      resource.setState(
-        status?.isSynced && !this.#offlineRoom ? 'online' : 'offline',
-        error,
-        true,
-      )
+      resource.setState(status?.isSynced && !this.#offlineRoom ? 'online' : 'offline', error, true)
     } else {
       resource.setState('loading', error)
     }

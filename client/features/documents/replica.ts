@@ -11,7 +11,17 @@ import { isInNextEntry } from '../../../protocol/features/documents/append-sched
 import { encodeLogEntry } from '../../../protocol/features/documents/entry.ts'
 import type { DocumentFrame, LogPage } from '../../../protocol/features/documents/frames.ts'
 import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
-import { SyncFailure, type AclCall, type Job, type LogRow, type SyncCall, type SyncEffect, type SyncInput, type SyncJobs, type SyncStatus } from '../../../protocol/features/documents/sync-types.ts'
+import { SyncFailure } from '../../../protocol/features/documents/problems.ts'
+import type {
+  AclCall,
+  Job,
+  LogRow,
+  SyncCall,
+  SyncEffect,
+  SyncInput,
+  SyncJobs,
+  SyncStatus,
+} from '../../../protocol/features/documents/sync-types.ts'
 import {
   type CallOptions,
   checkOptions,

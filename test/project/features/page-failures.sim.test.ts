@@ -3,7 +3,15 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { Handle, Waypost } from '../../../client/index.ts'
 import { withLogin } from '../../sim/clients/login.ts'
-import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
+import {
+  errorCode,
+  HOUR,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type Team,
+} from '../../sim/clients/team.ts'
 
 const NOT_LOADED = expect.stringContaining('a part of the client did not load')
 const GUEST = { features: [], identity: undefined }
@@ -116,7 +124,12 @@ it('shows that the code for an incoming file is missing', async () => {
   removeScript(bob, 'streaming')
 
   ada.start((waypost) =>
-    errorCode(waypost.room('lobby').channel('files').sendFile(new Blob(['Hi']))),
+    errorCode(
+      waypost
+        .room('lobby')
+        .channel('files')
+        .sendFile(new Blob(['Hi'])),
+    ),
   )
   await expectErrorUntilRepaired(bob, [bob.waypost])
 })

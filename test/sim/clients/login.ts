@@ -16,7 +16,14 @@ export function withLogin(device: Device): TabOptions {
     }
 
     const [token, secret] = [await team.token({ userId }), await team.secret(userId)]
-    const grant = { network: 'default', userId, token, secret, issuesSecrets: true, loggedInAtMs: 1 }
+    const grant = {
+      network: 'default',
+      userId,
+      token,
+      secret,
+      issuesSecrets: true,
+      loggedInAtMs: 1,
+    }
 
     // The body of a real Response would be read outside virtual time.
     return Object.assign(new Response(), { text: async () => JSON.stringify(grant) })

@@ -13,7 +13,7 @@ import type { SyncStatus } from '../../../../protocol/features/documents/sync-ty
 import type { UserRecord } from '../../../../protocol/features/users/directory.ts'
 import { type CallOptions, checkChoice, loadCode, type Resource } from '../../../core/index.ts'
 import { getExtensions } from '../../../core/internals.ts'
-import type { DocumentMember, DocumentMembers, Role, PrivateDocumentEvents } from '../api.ts'
+import type { DocumentMember, DocumentMembers, PrivateDocumentEvents, Role } from '../api.ts'
 import { formatUrl, parseUrl } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
