@@ -185,7 +185,7 @@ export class RoomBalancer {
     const { host, dht, roomAccess, capability, closed } = this.#setup
     this.#hasNewMembers = false
 
-    const outages = new Map<PeerId, Error>()
+    const outages = new Map<string, Error>()
     const findAnnouncement = (peer: PeerId) =>
       dht.findPeer(peer, { signal: closed }).then(
         (announcement) => ({ ...announcement, peer }),

@@ -10,8 +10,8 @@ import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { isInNextEntry } from '../../../protocol/features/documents/append-schedule.ts'
 import { encodeLogEntry } from '../../../protocol/features/documents/entry.ts'
 import type { DocumentFrame, LogPage } from '../../../protocol/features/documents/frames.ts'
-import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
 import { SyncFailure } from '../../../protocol/features/documents/problems.ts'
+import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
 import type {
   AclCall,
   Job,

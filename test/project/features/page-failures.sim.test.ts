@@ -34,7 +34,6 @@ function removeScript({ page }: Tab, file: string): void {
 async function expectErrorUntilRepaired(tab: Tab, handles: Pick<Handle, 'state' | 'error'>[]) {
   await team.advance(MINUTE)
   expect(handles.map(({ error }) => error?.message)).toEqual(handles.map(() => NOT_LOADED))
-  expect(console.warn).toHaveBeenCalledWith(NOT_LOADED)
 
   tab.page.missingModules.clear()
   await team.advance(MINUTE)
@@ -86,6 +85,7 @@ it('shows on a room and its document that the code for passwords is missing', as
 
   const room = await tab.run((waypost) => waypost.room('lobby', { password: 'secret' }))
   await expectErrorUntilRepaired(tab, [room, await tab.run(() => team.sdk.openDocument(room))])
+  expect(console.warn).toHaveBeenCalledWith(NOT_LOADED)
 })
 
 it('shows on handles that were ready that the code for a new pass is missing', async () => {
@@ -116,6 +116,7 @@ it('shows on a stored document that the code for syncing is missing', async () =
 
   const notes = await tab.run(() => openNotes(team.sdk.createClient(options)).ready)
   await expectErrorUntilRepaired(tab, [notes])
+  expect(console.warn).toHaveBeenCalledWith(NOT_LOADED)
 })
 
 it('shows that the code for an incoming file is missing', async () => {
