@@ -23,6 +23,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.ts'
 import { nowMs } from './clock.ts'
 import { setDeadline } from './deadline.ts'
+import { asLoadError } from './lazy-code.ts'
 import { Listeners, logToConsole } from './listeners.ts'
 import { checkOptions } from './options.ts'
 
@@ -44,6 +45,7 @@ export type HandleWithEvents<Events> = Omit<Handle, 'on' | 'ready'> & {
 /** On a server, a client is *idle* until the application awaits one of its handles. */
 export interface Starter {
   readonly isIdle: boolean
+  readonly shared: Pick<SharedResource<HandleEvents>, 'closingCalls'>
   start(): void
 }
 
@@ -59,6 +61,8 @@ export class SharedResource<Events extends HandleEvents> {
   isReady = false
   /** The handles on which `close()` has not been called. */
   readonly handles = new Set<OpenHandle<Events>>()
+  /** The calls of `closeOnPurpose` that are in progress, or have succeeded. */
+  readonly closingCalls = new Set<Promise<unknown>>()
   /** Undefined until `end` is called. Resolves once the resource has been released. */
   whenReleased: Promise<unknown> | undefined
   /** Names the resource in error messages, as in "the room 'lobby'". */
@@ -111,10 +115,26 @@ export class SharedResource<Events extends HandleEvents> {
     }
   }
 
-  /** Shows why an attempt to get ready has failed. A repeated failure is no change. */
+  /**
+   * Shows why an attempt to get ready has failed, or later that code does not load. A repeated
+   * failure is no change.
+   */
   setFailure(error: WaypostError): void {
-    if (!this.isReady && error.message !== this.error?.message) {
+    if (error.message === this.error?.message) {
+      return
+    }
+
+    if (!this.isReady) {
       this.setState('offline', error)
+    } else if (asLoadError(error)) {
+      this.setState(this.state, error)
+    }
+  }
+
+  /** A resource that is not ready keeps its error until it is. */
+  clearFailure(error: WaypostError): void {
+    if (this.isReady && error === this.error) {
+      this.setState(this.state)
     }
   }
 
@@ -211,6 +231,22 @@ export class SharedResource<Events extends HandleEvents> {
     }
 
     return this.whenReleased
+  }
+
+  /**
+   * Waits for a call that closes the resource with an error when it succeeds, as `signOut()` does.
+   * The application has asked for that, so the handles log their error only if the call fails. For
+   * a client, this covers all of its handles. Pass `willClose` if the call can also succeed without
+   * closing anything.
+   */
+  closeOnPurpose<Result>(call: Promise<Result>, willClose = () => true): Promise<Result> {
+    const forget = () => this.closingCalls.delete(call)
+
+    // We keep a successful call, because the closing may follow it.
+    this.closingCalls.add(call)
+    call.then(() => willClose() || forget(), forget)
+
+    return call
   }
 
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
@@ -420,12 +456,13 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Logs why the handle has closed, or the first reason why it is not ready, unless the application
+   * Logs why the handle has closed, or the first reason why it is held up, unless the application
    * learns that in another way. One error can close many handles, and is logged at most once.
    */
   #logUnlessReported(): void {
     const { state, error, isReady } = this.#status
-    const isNews = state === 'closed' || (!isReady && !this.#hasLoggedFailure)
+    const isHeldUp = !isReady || asLoadError(error) !== undefined
+    const isNews = state === 'closed' || (isHeldUp && !this.#hasLoggedFailure)
     if (error === undefined || !isNews || this.#exposed === undefined) {
       return
     }
@@ -448,9 +485,18 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       const isReported = isHeard() || reportedErrors.has(error)
       reportedErrors.add(error)
 
-      if (!isReported) {
-        const log = state === 'closed' ? logToConsole : warnOfDelay
-        log(error)
+      if (isReported) {
+        return
+      }
+
+      const { closingCalls, client } = this.resource
+      const calls = [...closingCalls, ...(client?.shared.closingCalls ?? [])]
+
+      if (state === 'closed') {
+        // This rejects at once if there are no such calls.
+        Promise.any(calls).catch(() => logToConsole(error))
+      } else {
+        warnOfDelay(error)
       }
     })
   }

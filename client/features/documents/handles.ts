@@ -77,7 +77,7 @@ export function createRoomDocument<Presence extends object>(
 
   getOpenHandle(room, 'openDocument').follow(released.signal, ({ state, error }) => {
     if (state !== 'closed') {
-      source.setRoomOffline(state !== 'online')
+      source.setRoomOffline(state !== 'online', error)
     } else if (error !== undefined && source.isInUse) {
       // An editor may still be attached, so the document keeps saving until it is closed.
       lifetime.setState('closed', error)
@@ -311,7 +311,7 @@ function createCommonApi(
           })
         }
 
-        await members.deleteDocument(options)
+        await source.resource.closeOnPurpose(members.deleteDocument(options))
       }),
 
     discardUnsent: async () => {
@@ -328,7 +328,8 @@ function createCommonApi(
       }
 
       const files = local.hasQueuedFiles ? await source.replica?.loadFiles() : undefined
-      await local.discard(async () => files?.discard())
+      const discarding = local.discard(async () => files?.discard())
+      await source.resource.closeOnPurpose(discarding, () => local.isDiscarded)
     },
   }
 }

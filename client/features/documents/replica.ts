@@ -10,6 +10,7 @@ import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { isInNextEntry } from '../../../protocol/features/documents/append-schedule.ts'
 import { encodeLogEntry } from '../../../protocol/features/documents/entry.ts'
 import type { DocumentFrame, LogPage } from '../../../protocol/features/documents/frames.ts'
+import { SyncFailure } from '../../../protocol/features/documents/problems.ts'
 import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
 import type {
   AclCall,
@@ -319,7 +320,15 @@ export class Replica {
       this.#replaceRows(Infinity)
     },
 
-    buildChange: async (change) => (await this.loadAclChanges())[change](),
+    buildChange: async (change) => {
+      // The machine tries again, and meanwhile this is our `connectionError`.
+      const changes = await this.loadAclChanges().catch((error) => {
+        throw new SyncFailure(undefined, { error, isPermanent: false })
+      })
+
+      return changes[change]()
+    },
+
     buildForCall: (call) => call.build().catch((error: Error) => error),
     appendAclEntry: (entry, firstUnreadSeq = 0) => this.#log.append({ entry }, { firstUnreadSeq }),
     appendRun: (run) => this.#log.appendRun(run),
