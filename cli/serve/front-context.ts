@@ -10,6 +10,8 @@ export const HEADER_BYTES_MAX = 32 * 1_024
 
 export const DEFAULT_LIMITS = {
   connectionsMax: 65_536,
+  /** The edge limits an address only in each object, and cannot see its total. */
+  socketsPerAddressMax: Number.POSITIVE_INFINITY,
   /** Connections that are not WebSockets. The edge cannot limit these, as it does not see them. */
   httpConnectionsMax: 4_096,
   /** Without this limit, tiny headers would take many times their size in memory. */

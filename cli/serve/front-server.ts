@@ -98,6 +98,7 @@ export class FrontServer {
   readonly #connections = new Set<Duplex>()
   /** The connections that have not become WebSockets. */
   readonly #httpConnections: HttpConnections
+  readonly #socketsByAddress = new Map<AddressGroup, Set<Duplex>>()
 
   /** `trustedProxies` lists IP addresses and ranges, separated by commas. It may be empty. */
   constructor(workerdPort: number, trustedProxies: string, overrides?: Partial<FrontServerLimits>) {
@@ -237,6 +238,21 @@ export class FrontServer {
     }
 
     const address = this.#httpConnections.beginRequest(request)
+    const sockets = this.#socketsByAddress.get(address) ?? new Set()
+    if (sockets.size >= this.#context.limits.socketsPerAddressMax) {
+      this.#drop(client, 'refused a WebSocket of an address with too many (SOCKETS_PER_ADDRESS_MAX)')
+      return
+    }
+
+    this.#socketsByAddress.set(address, sockets.add(client))
+    client.on('close', () => {
+      sockets.delete(client)
+
+      if (sockets.size === 0) {
+        this.#socketsByAddress.delete(address)
+      }
+    })
+
     forwardUpgrade(this.#context, {
       clientRequest: request,
       client,

@@ -22,6 +22,7 @@ import {
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { findAuthSetting, OPEN_TURN_RISK } from '../open-edge.ts'
 import { type Project, readPackageJson } from '../project.ts'
 import { stopSignal } from '../stop-signal.ts'
@@ -53,6 +54,12 @@ const DRAIN_MS = 2_000
  */
 const HANDOVER_MS = 9_000
 
+/**
+ * In total, an address may have as many sockets as it may in this many objects. A typical page uses
+ * three: for a room, its document and mail.
+ */
+const OBJECTS_PER_ADDRESS = 4
+
 /** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
   const { listen = '127.0.0.1:8787', proxy = '', cluster } = options
@@ -74,7 +81,9 @@ export async function serve(project: Project, folder: string | undefined, option
   // We ignore a second signal, because exiting at once would leave workerd behind.
   const stopped = stopSignal({ ignoresRepeats: true })
   const { workerd, workerdPort } = await startWorkerd(wranglerFolder, config, data, options)
-  const front = new FrontServer(workerdPort, proxy)
+  const socketsPerObject = getSocketsPerAddressMax(config.vars) || Number.POSITIVE_INFINITY
+  const socketsPerAddressMax = OBJECTS_PER_ADDRESS * socketsPerObject
+  const front = new FrontServer(workerdPort, proxy, { socketsPerAddressMax })
   const port = await listenInFrontOf(workerd, front, listen)
 
   const hasApp = project.hasOwnWorker || project.hasSiteOrFunctions(site)

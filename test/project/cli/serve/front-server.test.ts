@@ -222,6 +222,21 @@ it('makes room by closing the HTTP connection with the oldest request', async ()
   expect([webSocket.socket.closed, active.socket.closed]).toEqual([false, false])
 })
 
+it("limits the total of an address's WebSockets, and no other address's", async () => {
+  const { send, exchange, upstream } = await start({ socketsPerAddressMax: 1 }, '127.0.0.1')
+  const from = (address: string) => head('GET /socket', `X-Forwarded-For: ${address}`, ...UPGRADE)
+  const first = await exchange(from('192.0.2.1'), '101')
+
+  const refused = send(from('192.0.2.1'))
+  await until(() => refused.socket.closed)
+  expect([refused.received, log]).toEqual(['', [expect.stringContaining('too many')]])
+
+  first.socket.resetAndDestroy()
+  await until(() => upstream.every(({ closed }) => closed))
+  await exchange(from('192.0.2.1'), '101')
+  await exchange(from('192.0.2.2'), '101')
+})
+
 it('closes empty connections rather than requests and upgrades in progress', async () => {
   const { send, hold } = await start({ httpConnectionsMax: 5 })
   const busy = [await hold(), await hold(...UPGRADE)]
