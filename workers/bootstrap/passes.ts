@@ -25,7 +25,7 @@ import { counters } from '../core/metrics/counters.ts'
 import { NO_LABELS } from '../core/metrics/prometheus.ts'
 import { type ErrorStatus, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { extraBitsForCaller, hasFreePass, takeFreePass } from '../rate-limit/rate-limit.ts'
+import { hasFreePass, takeFreePass } from '../rate-limit/rate-limit.ts'
 
 /**
  * Returns a challenge for a new pass. No proof of work is required while the load is low and the
@@ -35,14 +35,12 @@ export async function passChallenge(
   c: EdgeContext,
 ): Promise<{ readonly challenge: string; readonly difficulty: number }> {
   const { env } = c
-  const network = c.get('network')
   const context = await admissionContext(env)
   const nowMs = Date.now()
   const address = addressToLimit(c.req.raw, env)
 
   const isFree = context.isLoadLow(nowMs) && hasFreePass(env, address, nowMs)
-  const extraBits = extraBitsForCaller(env, address, network, nowMs)
-  const usualDifficulty = isFree ? 0 : context.difficultyForLoad(nowMs, extraBits)
+  const usualDifficulty = isFree ? 0 : context.difficultyForLoad(nowMs)
 
   // A feature may demand more, even for a free pass.
   const difficulty = Math.max(usualDifficulty, minProofOfWorkBits(c))

@@ -5,7 +5,6 @@
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import {
   CALM_PASSES_PER_SECOND,
-  PROOF_OF_WORK_BITS_MAX,
 } from '../../protocol/core/admission/limits.ts'
 import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
 import { keyRing, passSecret } from '../../protocol/core/admission/pass-secret.ts'
@@ -20,8 +19,8 @@ import { settings } from './settings.ts'
 
 export interface AdmissionContext extends PassIssuer {
   readonly random: (length: number) => Uint8Array
-  /** Returns the current proof-of-work difficulty, plus any `extraBits` for a busy address. */
-  readonly difficultyForLoad: (nowMs: number, extraBits?: number) => number
+  /** Returns the current proof-of-work difficulty. */
+  readonly difficultyForLoad: (nowMs: number) => number
   /** Measures how many passes this isolate issues per second. */
   readonly load: PassLoad
   /**
@@ -81,8 +80,7 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
     load,
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
     isLoadLow: (nowMs) => load.perSecond(nowMs) <= CALM_PASSES_PER_SECOND,
-    difficultyForLoad: (nowMs, extraBits = 0) =>
-      Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), baseBits) + extraBits),
+    difficultyForLoad: (nowMs) => difficulty(load.perSecond(nowMs), baseBits),
   }
 }
 

@@ -21,12 +21,11 @@ import {
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
 import { proofOfWorkAudience } from '../bootstrap/passes.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
-import { addressTag, addressToLimit } from '../core/client-address.ts'
+import { addressTag } from '../core/client-address.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { extraBitsForCaller } from '../rate-limit/rate-limit.ts'
 import {
   findDeviceMailbox,
   getOwner,
@@ -201,10 +200,7 @@ async function createSenderChallenge(c: EdgeContext, proofContext: ProofContext)
   const { hash, ring, audience } = proofContext
   const { random, difficultyForLoad } = await admissionContext(c.env)
   const nowMs = Date.now()
-
-  const address = addressToLimit(c.req.raw, c.env)
-  const extraDifficulty = extraBitsForCaller(c.env, address, c.get('network'), nowMs)
-  const difficulty = isFromBackend(c) ? 0 : difficultyForLoad(nowMs, extraDifficulty)
+  const difficulty = isFromBackend(c) ? 0 : difficultyForLoad(nowMs)
 
   const resource = await mailResource(hash, audience, proofContext.mailbox)
   const terms = { scope: SCOPE.mail, resource }

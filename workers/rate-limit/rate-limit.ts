@@ -3,14 +3,12 @@
 // limiting binding is configured, it adds a limit across the whole data centre.
 //
 // `checkRates` runs for every request, and `takePeerToken` once the caller is authenticated.
-// `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
 
 import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
-  extraWorkBits,
   RATE_BUCKETS_MAX,
   REQUEST_LIMITS,
   REQUEST_REFUSALS_BURST,
@@ -22,7 +20,7 @@ import { addressToLimit } from '../core/client-address.ts'
 import type { EdgeContext, Env } from '../core/feature.ts'
 import { reportOffence } from '../core/feature-hooks.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { isUpgrade, refuse } from '../core/refusal.ts'
+import { refuse } from '../core/refusal.ts'
 import { settings } from '../core/settings.ts'
 
 /**
@@ -35,14 +33,11 @@ const RATE_BURST_SECONDS = 10
  * address's burst for peers at the same address that want to join rooms or fetch mail.
  */
 const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
-/** How long an address's allowance of new sockets takes to refill. */
-const NEW_SOCKETS_REFILL_SECONDS = 60
 
 // Each table holds one token bucket for each address, peer or network.
 const addressBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const peerBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const networkBuckets = new BucketTable(RATE_BUCKETS_MAX)
-const newSocketBuckets = new BucketTable(RATE_BUCKETS_MAX)
 
 /** The result of taking a token: 0 if there was one, or else the milliseconds until there is. */
 type WaitMs = number
@@ -54,9 +49,9 @@ type WaitMs = number
 const BINDING_PERIOD_MS = 10_000
 
 /**
- * Checks the address's requests, then its new sockets, and then the network's requests. Two kinds
- * of caller are exempt: those without an address to limit, as in development, and the application's
- * own server on the routes that are meant for it.
+ * Checks the address's requests, and then the network's. A new socket counts as one request. Two
+ * kinds of caller are exempt: those without an address to limit, as in development, and the
+ * application's own server on the routes that are meant for it.
  */
 export async function checkRates(c: EdgeContext): Promise<Response | undefined> {
   const { env, req } = c
@@ -80,13 +75,6 @@ export async function checkRates(c: EdgeContext): Promise<Response | undefined> 
 
   if (addressWaitMs > 0) {
     return refuseRateLimited(c, 'too many requests from this address', addressWaitMs)
-  }
-
-  const socketWaitMs = isUpgrade(req.raw) ? takeSocketToken(env, address, nowMs) : 0
-  if (socketWaitMs > 0) {
-    return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
-      retryAfterMs: socketWaitMs,
-    })
   }
 
   const networkWaitMs = takeNetworkToken(c)
@@ -133,20 +121,6 @@ export function takePeerToken(c: EdgeContext, peer: Uint8Array): WaitMs {
 }
 
 /**
- * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
- * keeps open.
- */
-export function takeSocketToken(env: Env, address: string, nowMs: number): WaitMs {
-  const max = settings(env).SOCKETS_PER_ADDRESS_MAX
-  if (max === 0) {
-    return 0
-  }
-
-  const rate = { perSecond: max / NEW_SOCKETS_REFILL_SECONDS, burst: max }
-  return newSocketBuckets.takeOrWaitMs(address, rate, nowMs)
-}
-
-/**
  * Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the
  * isolate's own limits apply.
  */
@@ -164,34 +138,6 @@ async function takeBindingToken(env: Env, address: string): Promise<WaitMs> {
   }
 }
 
-/**
- * Returns how many bits to add to the proof of work because this address or network has used much
- * of its rate limit.
- */
-export function extraBitsForCaller(
-  env: Env,
-  address: string | undefined,
-  network: string,
-  nowMs: number,
-): number {
-  if (address === undefined) {
-    return extraWorkBits(0)
-  }
-
-  const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
-    perSecond === 0 ? 0 : buckets.usedFraction(name, withBurst(perSecond), nowMs)
-
-  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const usedByAddress = usedShare(addressBuckets, address, settings(env).RATE_ADDRESS_PER_SECOND)
-  const usedByNetwork = usedShare(networkBuckets, network, RATE_NETWORK_PER_SECOND)
-
-  return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
-}
-
-function withBurst(perSecond: number): Rate {
-  return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
-}
-
 /** Takes a token from the share of the named bucket that this priority may use. */
 function takeByPriority(
   buckets: BucketTable,
@@ -205,7 +151,8 @@ function takeByPriority(
     return 0
   }
 
-  return buckets.takeOrWaitMs(name, withBurst(perSecond), nowMs, RATE_SHARES[priority])
+  const rate = { perSecond, burst: perSecond * RATE_BURST_SECONDS }
+  return buckets.takeOrWaitMs(name, rate, nowMs, RATE_SHARES[priority])
 }
 
 function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {

@@ -144,10 +144,7 @@ const FREQUENT_DOCUMENTS = 50
  * that another device has reported as deleted.
  */
 const REFRESH_COUNTS = { newest: 3, stalest: 2, reportedDeleted: 40 } as const
-/**
- * The most documents that a round takes from the backlog. A client may open 100 sockets a minute,
- * and this leaves most of those to the application.
- */
+/** The most documents that a round takes from the backlog, each of which needs a new socket. */
 const BATCH_SIZE = 40
 
 export interface ClosedDocument {

@@ -1,9 +1,7 @@
-// Tests when an isolate counts as overloaded and which requests it still admits. Also tests the
-// extra proof of work that is required from IP addresses that send many requests.
+// Tests when an isolate counts as overloaded and which requests it still admits.
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
-import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import {
   FLOOD_ADDRESS_BURST,
   FLOOD_HOLD_MS,
@@ -61,11 +59,6 @@ it('an overloaded isolate limits each peer separately', () => {
 
   expect(shedder.flood.admitPeerOrWaitMs('peer', AT)).toBeGreaterThan(0)
   expect(shedder.flood.admitPeerOrWaitMs('peer 2', AT)).toBe(0)
-})
-
-it('the proof of work gets up to four bits harder as a client uses up the rate limit of its IP address', () => {
-  const shares = [0, 0.25, 0.26, 0.375, 0.38, 0.625, 0.75, 1]
-  expect(shares.map(extraWorkBits)).toEqual([0, 0, 1, 1, 2, 3, 4, 4])
 })
 
 describe('load shedding', () => {

@@ -89,42 +89,24 @@ describe('a client IP address', () => {
       )
     }))
 
-  it('gets harder proof-of-work challenges after many requests from it', () =>
-    deployedWith(
-      { ...ONE, RATE_ADDRESS_PER_SECOND: 2, FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 10 },
-      async () => {
-        const from = newAddress()
-        const difficulties: number[] = []
+  it('gets no harder proof of work when many people arrive from it together', () =>
+    deployedWith({ ...ONE, FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 10 }, async () => {
+      const from = newAddress()
+      for (let n = 0; n < 5; n++) {
+        const { text } = await requestRoute('/v1/bootstrap', { from })
+        expect(JSON.parse(text)).toMatchObject({ difficulty: 10 })
+      }
+    }))
 
-        for (let n = 0; n < 10; n++) {
-          const { text } = await requestRoute('/v1/bootstrap?network=harder', { from })
-          difficulties.push((JSON.parse(text) as { difficulty: number }).difficulty)
-        }
-
-        expect(difficulties).toEqual([10, 10, 10, 10, 10, 11, 11, 12, 12, 12])
-        const other = JSON.parse(
-          (await requestRoute('/v1/bootstrap?network=harder', { from: newAddress() })).text,
-        )
-        expect(other.difficulty).toBe(10)
-      },
-    ))
-
-  it('is refused with edge-busy and a retry delay when its sockets exceed SOCKETS_PER_ADDRESS_MAX', () =>
-    deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
+  it('is refused with a retry delay when its new sockets exceed its request rate', () =>
+    deployedWith(ONE, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
-
-      // Plain requests do not count as sockets.
-      for (let n = 0; n < 3; n++) {
-        await requestRoute('/v1/bootstrap', { headers: from })
+      for (let n = 0; n < 9; n++) {
+        await (await openRoomSocket('many', from)).welcomed()
       }
 
-      for (let n = 0; n < 2; n++) {
-        await (await openRoomSocket(`many-${n}`, from)).welcomed()
-      }
-
-      const third = await openRoomSocket('many-2', from)
-      expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
-      expect((await third.closing()).reason).toMatch(/^edge-busy too many/)
+      const refusal = await (await openRoomSocket('another', from)).next('refusal')
+      expect(refusal).toMatchObject({ code: 'rate-limited', retryAfterMs: 1_000 })
     }))
 
   it('has no socket limit if SOCKETS_PER_ADDRESS_MAX is 0', () =>
@@ -133,7 +115,7 @@ describe('a client IP address', () => {
       await (await openRoomSocket('unlimited', from)).welcomed()
     }))
 
-  it('has its socket limit enforced by the room as well', () =>
+  it('has its socket limit enforced by the room', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const comes = async (address: string) => {
         const join = newJoin()

@@ -292,7 +292,7 @@ describe('GET /network/events', () => {
     )
   })
 
-  it("counts streams towards an IP address's limits on both new and concurrent sockets", async () => {
+  it("counts streams towards an IP address's limit on open sockets", async () => {
     const open = (from: string) =>
       askWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, `${ORIGIN}/network/events`, {
         headers: { 'CF-Connecting-IP': from },
@@ -306,8 +306,6 @@ describe('GET /network/events', () => {
       await closed.body?.cancel()
     }
 
-    expect((await attack()).status).toBe(429)
-    advance(61_000)
     const held = [await attack(), await attack()]
     advance(61_000)
     expect([...held, await attack()].map(({ status }) => status)).toEqual([200, 200, 429])
@@ -329,9 +327,6 @@ describe('GET /network/events', () => {
 
     await expect((await open()).body?.getReader().read()).rejects.toThrow()
 
-    // The limit on new sockets recovers within a minute, and a stream may last for five.
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 61_000)
-    onTestFinished(() => clock.mockRestore())
     const next = await open()
     expect(next.status).toBe(200)
     await next.body?.cancel()

@@ -128,7 +128,6 @@ it('closes a socket that a Worker with an outdated cache has admitted', async ()
 
 it('closes every socket of a thief who has opened as many as it can', async () => {
   await stealPhone({
-    SOCKETS_PER_ADDRESS_MAX: 0,
     RATE_ADDRESS_PER_SECOND: 0,
     TEST_RATE_PEER_PER_SECOND: 0,
   })

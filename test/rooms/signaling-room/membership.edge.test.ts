@@ -35,7 +35,6 @@ describe('a reconnecting peer', () => {
       const join = createJoinFrame()
       const [alice, bob] = [await connect(), await connect(join)]
       await Promise.all([alice.welcomed(), bob.welcomed()])
-      clock.advance(60_000) // The same setting limits the new sockets per minute.
       await alice.settled()
       bob.close(null)
       await Promise.all([alice.nextMember('reconnecting'), bob.closing()])

@@ -80,7 +80,7 @@ function testRefusals(route: CompatRoute): void {
       expect(await client.closed).toContain('ORIGINS')
     }))
 
-  it(`${name}: limits the rate of new sockets per IP address, and counts accepted sockets in /metrics`, () =>
+  it(`${name}: limits the open sockets per IP address, and counts accepted sockets in /metrics`, () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
       const labels = { route: route.pattern, outcome: 'accepted' }
       const accepted = async () => (await Metrics.read()).value('waypost_upgrades_total', labels)

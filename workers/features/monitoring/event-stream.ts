@@ -10,7 +10,6 @@ import { addressToLimit } from '../../core/client-address.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
-import { takeSocketToken } from '../../rate-limit/rate-limit.ts'
 import { ADMIN_ERRORS } from '../../routing/openapi.ts'
 import { blacklistService } from '../admin/blacklist/index.ts'
 import { CACHE_LIFETIME_MS, cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
@@ -245,10 +244,8 @@ function admitStream(c: EdgeContext): StreamAdmission {
   deleteEndedStreams(nowMs)
 
   const openCount = [...streams].filter((stream) => stream.address === address).length
-  const retryAfterMs =
-    openCount >= max ? STREAM_LIFETIME_MS : takeSocketToken(c.env, address, nowMs)
-  if (retryAfterMs > 0) {
-    return { kind: 'refused', retryAfterMs }
+  if (openCount >= max) {
+    return { kind: 'refused', retryAfterMs: STREAM_LIFETIME_MS }
   }
 
   const stream = { address, endAtMs: nowMs + STREAM_LIFETIME_MS }

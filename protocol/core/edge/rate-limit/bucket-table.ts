@@ -59,13 +59,6 @@ export class BucketTable {
     return result.ok ? 0 : result.retryAfterMs
   }
 
-  /** Returns the fraction of the burst that has been used, from 0 to 1. */
-  usedFraction(name: string, { perSecond, burst }: Rate, nowMs: number): number {
-    const untilFullMs = (this.#fullAtMs.get(name) ?? FULL_BUCKET) - nowMs
-    const fraction = (untilFullMs / 1_000) * (perSecond / burst)
-    return Math.min(1, Math.max(0, fraction))
-  }
-
   /** Returns the milliseconds until a token is available, without taking one. */
   waitMs(name: string, rate: Rate, nowMs: number): number {
     const result = take(this.#fullAtMs.get(name) ?? FULL_BUCKET, rate, 1, nowMs)

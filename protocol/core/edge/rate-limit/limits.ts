@@ -12,11 +12,15 @@ export const REQUEST_LIMITS = {
   RATE_NETWORK_PER_SECOND: 2_000,
 }
 
-export const SOCKETS_PER_ADDRESS_DEFAULT = 100
+/**
+ * An office of 200 needs twice as many sockets after its Wi-Fi has failed, because the edge has not
+ * yet noticed that the old ones are dead. One address still cannot fill a room or a document.
+ */
+const SOCKETS_PER_ADDRESS_DEFAULT = 500
 
 /** Declares the deployment's setting `SOCKETS_PER_ADDRESS_MAX`. */
 export const SOCKETS_PER_ADDRESS_SETTING = integer(
-  'Open sockets per IP address in one room or mailbox, and also new sockets per minute. Further ones get `edge-busy`. 0 disables the limit',
+  'Open sockets per IP address in one room, document or mailbox. Further ones get `edge-busy`. 0 disables the limit',
   { default: SOCKETS_PER_ADDRESS_DEFAULT, min: 0, max: 1_000_000 },
 )
 
@@ -31,23 +35,6 @@ export interface SocketLimitSettings {
 export function getSocketsPerAddressMax(settings: SocketLimitSettings): number {
   const name = 'SOCKETS_PER_ADDRESS_MAX'
   return SOCKETS_PER_ADDRESS_SETTING.read(name, settings[name])
-}
-
-/**
- * Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times
- * the work.
- */
-const EXTRA_WORK_BITS_MAX = 4
-
-/**
- * Returns the extra proof-of-work bits for a caller that has used the given fraction of its rate
- * limit's burst. The first quarter of the burst is free, and each further eighth adds one bit, up
- * to `EXTRA_WORK_BITS_MAX`.
- */
-export function extraWorkBits(usedFraction: number): number {
-  // The small margin keeps a rounding error from adding a bit.
-  const eighths = Math.ceil((usedFraction - 0.25) * 8 - 1e-9)
-  return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, eighths))
 }
 
 /**

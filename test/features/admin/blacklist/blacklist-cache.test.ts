@@ -100,27 +100,14 @@ describe('a table of rate limit buckets', () => {
     expect(critical).toBe(10)
   })
 
-  it('reports the fraction of the burst that has been used', () => {
-    const buckets = new BucketTable(10)
-    const used = (nowMs: number) => buckets.usedFraction('a', rate, nowMs)
-    expect(used(NOW)).toBe(0)
-
-    for (let n = 0; n < 5; n++) {
-      buckets.take('a', rate, NOW)
-    }
-
-    expect([used(NOW), used(NOW + 100), used(NOW + 9_999)]).toEqual([0.25, 0.2, 0])
-    buckets.take('b', rate, NOW, { cost: 40 })
-    expect(buckets.usedFraction('b', rate, NOW)).toBe(1)
-  })
-
   it('evicts the least recently used bucket', () => {
     const buckets = new BucketTable(2)
     for (const name of ['a', 'b', 'a', 'c']) {
       buckets.take(name, rate, NOW)
     }
 
-    expect(['a', 'b', 'c'].map((name) => buckets.usedFraction(name, rate, NOW) > 0)).toEqual([
+    const isUsed = (name: string) => buckets.waitMs(name, { ...rate, burst: 1 }, NOW) > 0
+    expect(['a', 'b', 'c'].map(isUsed)).toEqual([
       true,
       false,
       true,

@@ -133,7 +133,7 @@ describe('with other settings', () => {
     })
     expect(foreign.status).toBe(403)
     await open('chat/a', '203.0.113.1')
-    expect(await closeReasonOf(open('chat/b', '203.0.113.1'))).toMatch(/^edge-busy/)
+    expect(await closeReasonOf(open('chat/a', '203.0.113.1'))).toMatch(/^edge-busy/)
     await restart({ FEATURES: '' })
     expect(await closeReasonOf(open('chat/a'))).toContain('parties is disabled')
   })

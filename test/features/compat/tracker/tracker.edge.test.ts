@@ -6,7 +6,6 @@ import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
 import { shardIndex } from '../../../../protocol/core/base/names.ts'
-import { SOCKETS_PER_ADDRESS_DEFAULT } from '../../../../protocol/core/edge/rate-limit/limits.ts'
 import {
   TRACKER_LIMITS,
   TRACKER_SWARMS_MAX,
@@ -135,12 +134,11 @@ it('limits the number of open sockets per address, and does not count silent soc
     return answer.status
   }
 
-  for (let i = 0; i < SOCKETS_PER_ADDRESS_DEFAULT; i++) {
-    expect(await statusFor('one')).toBe(101)
-  }
-
-  expect([await statusFor('one'), await statusFor('another')]).toEqual([503, 101])
-  expect(await later(TRACKER_LIMITS.silenceMs + 1_000, () => statusFor('one'))).toBe(101)
+  await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
+    expect([await statusFor('one'), await statusFor('one')]).toEqual([101, 101])
+    expect([await statusFor('one'), await statusFor('another')]).toEqual([503, 101])
+    expect(await later(TRACKER_LIMITS.silenceMs + 1_000, () => statusFor('one'))).toBe(101)
+  })
 })
 
 it('a swarm spans several objects, even after all of them have hibernated', () =>

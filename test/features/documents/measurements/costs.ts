@@ -78,7 +78,7 @@ async function idle(count: number): Promise<void> {
     await note.sync()
     await note.close()
 
-    // This keeps the client below its limit of new sockets per minute.
+    // This keeps the client below its request rate limit.
     await pass(1)
   }
 
