@@ -109,6 +109,15 @@ describe('a client IP address', () => {
       expect(refusal).toMatchObject({ code: 'rate-limited', retryAfterMs: 1_000 })
     }))
 
+  it('can bring an office of 200 into one room', () =>
+    deployedWith({ RATE_LIMITER: undefined }, async () => {
+      const from = { 'CF-Connecting-IP': newAddress() }
+      const joins = Array.from({ length: 200 }, () => openRoomSocket('all-hands', from))
+      for (const socket of await Promise.all(joins)) {
+        await socket.welcomed()
+      }
+    }))
+
   it('has no socket limit if SOCKETS_PER_ADDRESS_MAX is 0', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 0 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }

@@ -7,8 +7,8 @@ import { Device, MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/
 
 const SHARED_ADDRESS = '203.0.113.1'
 const PASSWORD = '3b241101-e2bb-4255-8caf-4136c566a962'
-/** A class with an address for each pupil needs about three seconds, because of the backoff. */
-const RETURN_MS_MAX = 4 * SECOND
+/** The clients' own backoff takes a few seconds, wherever they are. */
+const RETURN_MS_MAX = 8 * SECOND
 
 function openAtSharedAddress(team: Team, userId: string) {
   return new Device(team, userId, userId, SHARED_ADDRESS).open({ features: [team.sdk.openMail] })
@@ -37,10 +37,15 @@ it('lets a class of 50 return from a deploy at once, without `leave` or `missed`
   team.edge.restart(SECOND)
   await team.advance(SECOND)
   expect(areAllOnline()).toBe(false)
-  await team.until(areAllOnline, RETURN_MS_MAX)
 
+  const answer = vi.spyOn(team.edge, 'answer')
+  await team.until(areAllOnline, RETURN_MS_MAX)
   await team.advance(MINUTE)
   expect(events).toEqual([])
+
+  // No socket needed a second attempt, so the shared address has delayed nobody.
+  const upgrades = answer.mock.calls.flat().filter(({ headers }) => headers.has('Upgrade'))
+  expect(upgrades.length).toBe(3 * 50)
 })
 
 it('bounds a flood of new sockets from one address, and still admits others', async () => {
