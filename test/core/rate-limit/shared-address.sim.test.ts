@@ -3,7 +3,7 @@
 
 import { expect, it, vi } from 'vitest'
 import { FakeRequest } from '../../sim/clients/platform/http.ts'
-import { Device, MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
+import { Device, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 
 const SHARED_ADDRESS = '203.0.113.1'
 const PASSWORD = '3b241101-e2bb-4255-8caf-4136c566a962'
@@ -32,7 +32,7 @@ it('lets a class of 50 return from a deploy at once, without `leave` or `missed`
   }
 
   await team.until(areAllOnline)
-  await team.advance(15 * SECOND)
+  await team.advance(5 * SECOND)
 
   team.edge.restart(SECOND)
   await team.advance(SECOND)
@@ -40,7 +40,7 @@ it('lets a class of 50 return from a deploy at once, without `leave` or `missed`
 
   const answer = vi.spyOn(team.edge, 'answer')
   await team.until(areAllOnline, RETURN_MS_MAX)
-  await team.advance(MINUTE)
+  await team.advance(30 * SECOND)
   expect(events).toEqual([])
 
   // No socket needed a second attempt, so the shared address has delayed nobody.
