@@ -11,14 +11,12 @@ import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts
 import {
   RATE_BUCKETS_MAX,
   REQUEST_LIMITS,
-  REQUEST_REFUSALS_BURST,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../core/access/server-credential.ts'
 import { addressToLimit } from '../core/client-address.ts'
 import type { EdgeContext, Env } from '../core/feature.ts'
-import { reportOffence } from '../core/feature-hooks.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { refuse } from '../core/refusal.ts'
 import { settings } from '../core/settings.ts'
@@ -101,23 +99,20 @@ function takeNetworkToken(c: EdgeContext): WaitMs {
   return takeByPriority(networkBuckets, network, perSecond, c.get('priority'), Date.now())
 }
 
-/** Applies the rate limit of an authenticated peer. A peer that ignores it may get banned. */
+/**
+ * Applies the rate limit of an authenticated peer. Exceeding it is no offence, because an honest
+ * client does so when it writes to many users at once.
+ */
 export function takePeerToken(c: EdgeContext, peer: Uint8Array): WaitMs {
   // A request that is exempt from the limits of addresses is exempt from this one too.
   if (addressToLimit(c.req.raw, c.env) === undefined) {
     return 0
   }
 
-  const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const perSecond = fixedLimits(REQUEST_LIMITS, c.env).RATE_PEER_PER_SECOND
 
-  const retryAfterMs = takeByPriority(peerBuckets, name, perSecond, c.get('priority'), nowMs)
-  if (retryAfterMs > 0) {
-    noteRefusal(c, peer, name, nowMs)
-  }
-
-  return retryAfterMs
+  return takeByPriority(peerBuckets, name, perSecond, c.get('priority'), Date.now())
 }
 
 /**
@@ -158,27 +153,6 @@ function takeByPriority(
 function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {
   const message = `${reason}; try again in ${retryAfterMs} ms`
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
-}
-
-// ---- peers that ignore their limit --------------------------------------------------------------
-
-/** A peer that causes more refusals than this counts as flooding. */
-const REFUSAL_RATE = { perSecond: 5, burst: REQUEST_REFUSALS_BURST }
-/** Each flooding peer is reported at most once a minute. */
-const REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
-
-const refusalBuckets = new BucketTable(RATE_BUCKETS_MAX)
-const reportBuckets = new BucketTable(RATE_BUCKETS_MAX)
-
-/**
- * Counts one refusal of a peer, and reports it to the blacklist if it keeps sending. `bucketName`
- * identifies the peer together with its network.
- */
-function noteRefusal(c: EdgeContext, peer: Uint8Array, bucketName: string, nowMs: number): void {
-  const isFlooding = !refusalBuckets.take(bucketName, REFUSAL_RATE, nowMs).ok
-  if (isFlooding && reportBuckets.take(bucketName, REPORT_RATE, nowMs).ok) {
-    reportOffence(c, peer, 'flooding')
-  }
 }
 
 // ---- passes without a proof of work -------------------------------------------------------------

@@ -44,12 +44,6 @@ export function getSocketsPerAddressMax(settings: SocketLimitSettings): number {
 export const RATE_BUCKETS_MAX = 16_384
 
 /**
- * A peer is reported to the blacklist as `flooding` once the edge has refused this number of its
- * requests in quick succession.
- */
-export const REQUEST_REFUSALS_BURST = 500
-
-/**
  * The default limit on request bodies, large enough for a mailbox message. Larger bodies are
  * refused without being read.
  */

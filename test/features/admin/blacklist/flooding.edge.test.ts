@@ -1,55 +1,30 @@
-// Tests that a peer is blacklisted if it ignores the Worker's rate limits.
+// A client that mails 1,000 users exceeds its rate limit many times, and must not be banned for it.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { REQUEST_REFUSALS_BURST } from '../../../../protocol/core/edge/rate-limit/limits.ts'
-import { requestRoute } from '../../../core/admission/gate-requests.edge.ts'
+import { codes, newAddress, requestRoute } from '../../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../../support/clients/passes.ts'
-import { CLOSED } from '../../../support/clients/tokens.ts'
 import { newPeer } from '../../../support/edge/socket.ts'
 import { findListing } from './listings.edge.ts'
 
-// Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an
-// offence.
+// No other limit may refuse the requests before the peer's own does.
 const limits = {
   TEST_RATE_PEER_PER_SECOND: 1,
-  RATE_ADDRESS_PER_SECOND: 0,
-  TEST_RATE_NETWORK_PER_SECOND: 0,
   OVERLOAD_REQUESTS_PER_SECOND: 0,
-  TEST_RATE_LIMIT_LOCAL: 'true',
   RATE_LIMITER: undefined,
 }
 
 afterEach(() => vi.restoreAllMocks())
 
-it('the blacklist bans a peer for flooding after hundreds of refused requests', () => {
-  return deployedWith(limits, async () => {
+it('refuses a peer that exceeds its request rate hundreds of times, but does not ban it', () =>
+  deployedWith(limits, async () => {
     vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     const peer = newPeer()
-    const headers = { Authorization: `Bearer ${await passFor(peer)}` }
-    const asks = async (times: number) => {
-      for (let n = 0; n < times; n++) {
-        await requestRoute('/v1/turn', { headers })
-      }
-    }
-
-    const listing = () => findListing(peer)
-    await asks(7 + REQUEST_REFUSALS_BURST)
-    expect(await listing()).toBe(undefined)
-    await asks(1)
-    await expect.poll(listing).toMatchObject({ reason: 'flooding' })
-  })
-})
-
-it('on a closed edge, the blacklist stores nothing about a flooding caller that has no token', () =>
-  deployedWith({ ...limits, ...CLOSED }, async () => {
-    vi.spyOn(Date, 'now').mockReturnValue(Date.now())
-    const peer = newPeer()
+    const from = newAddress()
     const headers = { Authorization: `Bearer ${await passFor(peer)}` }
 
-    for (let n = 0; n < 20 + REQUEST_REFUSALS_BURST; n++) {
-      expect((await requestRoute('/v1/turn', { headers })).code).toBe('not-allowed')
-    }
+    const answers = await codes(() => requestRoute('/v1/turn', { from, headers }), 550)
 
+    expect(answers.at(-1)).toBe('rate-limited')
     expect(await findListing(peer)).toBe(undefined)
   }))
