@@ -3,9 +3,7 @@
 // until the secrets change.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
-import {
-  CALM_PASSES_PER_SECOND,
-} from '../../protocol/core/admission/limits.ts'
+import { CALM_PASSES_PER_SECOND } from '../../protocol/core/admission/limits.ts'
 import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
 import { keyRing, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'

@@ -8,10 +8,7 @@ import type { Priority } from '../../protocol/core/base/containers/priority-queu
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-import {
-  RATE_BUCKETS_MAX,
-  REQUEST_LIMITS,
-} from '../../protocol/core/edge/rate-limit/limits.ts'
+import { RATE_BUCKETS_MAX, REQUEST_LIMITS } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../core/access/server-credential.ts'

@@ -17,7 +17,7 @@ import { askWith, deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
   it('keeps counting against the limit of its IP address', async () => {
-    const clock = freezeClock()
+    freezeClock()
     const connect = async (join = createJoinFrame()) => {
       const headers = {
         Upgrade: 'websocket',

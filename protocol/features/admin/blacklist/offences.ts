@@ -11,7 +11,7 @@ import { BAN_WEIGHT_MIN } from './limits.ts'
 
 /** A peer is banned once the weights of its recent offences add up to `BAN_WEIGHT_MIN`. */
 export const OFFENCE_WEIGHTS = {
-  /** The peer kept sending frames or HTTP requests after hundreds of them had been refused. */
+  /** The peer kept sending frames after hundreds of them had been refused. */
   flooding: 10,
   /**
    * The peer wrote a record with a wrong signature, or under a key that does not match the record.

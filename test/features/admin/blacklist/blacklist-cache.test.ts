@@ -107,11 +107,7 @@ describe('a table of rate limit buckets', () => {
     }
 
     const isUsed = (name: string) => buckets.waitMs(name, { ...rate, burst: 1 }, NOW) > 0
-    expect(['a', 'b', 'c'].map(isUsed)).toEqual([
-      true,
-      false,
-      true,
-    ])
+    expect(['a', 'b', 'c'].map(isUsed)).toEqual([true, false, true])
   })
 
   it('evicts unused buckets first, and never holds more than the maximum number of buckets', () => {
