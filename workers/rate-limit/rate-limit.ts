@@ -3,26 +3,19 @@
 // limiting binding is configured, it adds a limit across the whole data centre.
 //
 // `checkRates` runs for every request, and `takePeerToken` once the caller is authenticated.
-// `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
 
 import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-import {
-  extraWorkBits,
-  RATE_BUCKETS_MAX,
-  REQUEST_LIMITS,
-  REQUEST_REFUSALS_BURST,
-} from '../../protocol/core/edge/rate-limit/limits.ts'
+import { RATE_BUCKETS_MAX, REQUEST_LIMITS } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../core/access/server-credential.ts'
 import { addressToLimit } from '../core/client-address.ts'
 import type { EdgeContext, Env } from '../core/feature.ts'
-import { reportOffence } from '../core/feature-hooks.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { isUpgrade, refuse } from '../core/refusal.ts'
+import { refuse } from '../core/refusal.ts'
 import { settings } from '../core/settings.ts'
 
 /**
@@ -35,14 +28,11 @@ const RATE_BURST_SECONDS = 10
  * address's burst for peers at the same address that want to join rooms or fetch mail.
  */
 const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
-/** How long an address's allowance of new sockets takes to refill. */
-const NEW_SOCKETS_REFILL_SECONDS = 60
 
 // Each table holds one token bucket for each address, peer or network.
 const addressBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const peerBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const networkBuckets = new BucketTable(RATE_BUCKETS_MAX)
-const newSocketBuckets = new BucketTable(RATE_BUCKETS_MAX)
 
 /** The result of taking a token: 0 if there was one, or else the milliseconds until there is. */
 type WaitMs = number
@@ -54,9 +44,9 @@ type WaitMs = number
 const BINDING_PERIOD_MS = 10_000
 
 /**
- * Checks the address's requests, then its new sockets, and then the network's requests. Two kinds
- * of caller are exempt: those without an address to limit, as in development, and the application's
- * own server on the routes that are meant for it.
+ * Checks the address's requests, and then the network's. A new socket counts as one request. Two
+ * kinds of caller are exempt: those without an address to limit, as in development, and the
+ * application's own server on the routes that are meant for it.
  */
 export async function checkRates(c: EdgeContext): Promise<Response | undefined> {
   const { env, req } = c
@@ -80,13 +70,6 @@ export async function checkRates(c: EdgeContext): Promise<Response | undefined> 
 
   if (addressWaitMs > 0) {
     return refuseRateLimited(c, 'too many requests from this address', addressWaitMs)
-  }
-
-  const socketWaitMs = isUpgrade(req.raw) ? takeSocketToken(env, address, nowMs) : 0
-  if (socketWaitMs > 0) {
-    return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
-      retryAfterMs: socketWaitMs,
-    })
   }
 
   const networkWaitMs = takeNetworkToken(c)
@@ -113,37 +96,20 @@ function takeNetworkToken(c: EdgeContext): WaitMs {
   return takeByPriority(networkBuckets, network, perSecond, c.get('priority'), Date.now())
 }
 
-/** Applies the rate limit of an authenticated peer. A peer that ignores it may get banned. */
+/**
+ * Applies the rate limit of an authenticated peer. Exceeding it is no offence, because an honest
+ * client does so when it writes to many users at once.
+ */
 export function takePeerToken(c: EdgeContext, peer: Uint8Array): WaitMs {
   // A request that is exempt from the limits of addresses is exempt from this one too.
   if (addressToLimit(c.req.raw, c.env) === undefined) {
     return 0
   }
 
-  const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const perSecond = fixedLimits(REQUEST_LIMITS, c.env).RATE_PEER_PER_SECOND
 
-  const retryAfterMs = takeByPriority(peerBuckets, name, perSecond, c.get('priority'), nowMs)
-  if (retryAfterMs > 0) {
-    noteRefusal(c, peer, name, nowMs)
-  }
-
-  return retryAfterMs
-}
-
-/**
- * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
- * keeps open.
- */
-export function takeSocketToken(env: Env, address: string, nowMs: number): WaitMs {
-  const max = settings(env).SOCKETS_PER_ADDRESS_MAX
-  if (max === 0) {
-    return 0
-  }
-
-  const rate = { perSecond: max / NEW_SOCKETS_REFILL_SECONDS, burst: max }
-  return newSocketBuckets.takeOrWaitMs(address, rate, nowMs)
+  return takeByPriority(peerBuckets, name, perSecond, c.get('priority'), Date.now())
 }
 
 /**
@@ -164,34 +130,6 @@ async function takeBindingToken(env: Env, address: string): Promise<WaitMs> {
   }
 }
 
-/**
- * Returns how many bits to add to the proof of work because this address or network has used much
- * of its rate limit.
- */
-export function extraBitsForCaller(
-  env: Env,
-  address: string | undefined,
-  network: string,
-  nowMs: number,
-): number {
-  if (address === undefined) {
-    return extraWorkBits(0)
-  }
-
-  const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
-    perSecond === 0 ? 0 : buckets.usedFraction(name, withBurst(perSecond), nowMs)
-
-  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const usedByAddress = usedShare(addressBuckets, address, settings(env).RATE_ADDRESS_PER_SECOND)
-  const usedByNetwork = usedShare(networkBuckets, network, RATE_NETWORK_PER_SECOND)
-
-  return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
-}
-
-function withBurst(perSecond: number): Rate {
-  return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
-}
-
 /** Takes a token from the share of the named bucket that this priority may use. */
 function takeByPriority(
   buckets: BucketTable,
@@ -205,33 +143,13 @@ function takeByPriority(
     return 0
   }
 
-  return buckets.takeOrWaitMs(name, withBurst(perSecond), nowMs, RATE_SHARES[priority])
+  const rate = { perSecond, burst: perSecond * RATE_BURST_SECONDS }
+  return buckets.takeOrWaitMs(name, rate, nowMs, RATE_SHARES[priority])
 }
 
 function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {
   const message = `${reason}; try again in ${retryAfterMs} ms`
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
-}
-
-// ---- peers that ignore their limit --------------------------------------------------------------
-
-/** A peer that causes more refusals than this counts as flooding. */
-const REFUSAL_RATE = { perSecond: 5, burst: REQUEST_REFUSALS_BURST }
-/** Each flooding peer is reported at most once a minute. */
-const REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
-
-const refusalBuckets = new BucketTable(RATE_BUCKETS_MAX)
-const reportBuckets = new BucketTable(RATE_BUCKETS_MAX)
-
-/**
- * Counts one refusal of a peer, and reports it to the blacklist if it keeps sending. `bucketName`
- * identifies the peer together with its network.
- */
-function noteRefusal(c: EdgeContext, peer: Uint8Array, bucketName: string, nowMs: number): void {
-  const isFlooding = !refusalBuckets.take(bucketName, REFUSAL_RATE, nowMs).ok
-  if (isFlooding && reportBuckets.take(bucketName, REPORT_RATE, nowMs).ok) {
-    reportOffence(c, peer, 'flooding')
-  }
 }
 
 // ---- passes without a proof of work -------------------------------------------------------------

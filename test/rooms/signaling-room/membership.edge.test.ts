@@ -17,7 +17,7 @@ import { askWith, deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
   it('keeps counting against the limit of its IP address', async () => {
-    const clock = freezeClock()
+    freezeClock()
     const connect = async (join = createJoinFrame()) => {
       const headers = {
         Upgrade: 'websocket',
@@ -35,7 +35,6 @@ describe('a reconnecting peer', () => {
       const join = createJoinFrame()
       const [alice, bob] = [await connect(), await connect(join)]
       await Promise.all([alice.welcomed(), bob.welcomed()])
-      clock.advance(60_000) // The same setting limits the new sockets per minute.
       await alice.settled()
       bob.close(null)
       await Promise.all([alice.nextMember('reconnecting'), bob.closing()])
