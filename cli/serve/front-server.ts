@@ -240,7 +240,10 @@ export class FrontServer {
     const address = this.#httpConnections.beginRequest(request)
     const sockets = this.#socketsByAddress.get(address) ?? new Set()
     if (sockets.size >= this.#context.limits.socketsPerAddressMax) {
-      this.#drop(client, 'refused a WebSocket of an address with too many (SOCKETS_PER_ADDRESS_MAX)')
+      this.#drop(
+        client,
+        'refused a WebSocket of an address with too many (SOCKETS_PER_ADDRESS_MAX)',
+      )
       return
     }
 
