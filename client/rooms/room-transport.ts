@@ -174,10 +174,7 @@ export class RoomTransport {
           ? this.#sealWithKey('messages', { kind, ...place }, body as Uint8Array)
           : sealFrame(identity.connectionKey, this.#origin, { kind, ...place }),
       findOwnWay: (member) => this.#findOwnWay(member),
-      hasCarrier: (member) => {
-        const link = client.links.findByEndpoint(member)
-        return link !== undefined && (link.isDirectAlive || link.via === 'relay')
-      },
+      isReachable: (member) => room.members.isReachable(member),
       sendFrame: (member, frame, how) => {
         const body = { kind: 'frame', frame } as const
 

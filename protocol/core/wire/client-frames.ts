@@ -15,7 +15,7 @@ export const session = t.bytes(SESSION_BYTES)
 
 /**
  * Identifies one of a member's broadcasts, and says whom it is for: those who had joined by
- * `seenAtMs`. That is the latest change of the roster that the sender knew, or the time of the call
+ * `seenAtMs`. That is the latest change of the roster that the sender knew, or the time of sending
  * if the sender had lost the edge. Before the first broadcast, both are 0.
  */
 export const mark = t.record({ number: t.u32, seenAtMs: t.u48 })

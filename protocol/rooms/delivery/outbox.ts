@@ -15,7 +15,7 @@
 //    members have it, or one member has it and the log has its notice. While we have lost the edge,
 //    one member is enough.
 // 2. Every member that we knew when it left gets the broadcast, or learns that it exists. If we had
-//    lost the edge, its mark also includes every member that had joined before the call.
+//    lost the edge, its mark also includes every member that had joined unseen.
 // 3. Our link to a member carries no broadcast that left before we saw it join.
 
 import { type Priority, PriorityQueue } from '../../core/base/containers/priority-queue.ts'
@@ -75,8 +75,7 @@ export interface OutboxHost<Member> {
   ): Promise<Uint8Array>
   /** Returns the way of the member's link, if that does not lead through the edge of this room. */
   findOwnWay(member: Member): PathName | undefined
-  /** True if the member's link has a carrier that seems to work. */
-  hasCarrier(member: Member): boolean
+  isReachable(member: Member): boolean
   /** Sends the frame over the member's link. One that it has asked for must overtake the others. */
   sendFrame(member: Member, frame: Uint8Array, how: SendOptions | 'asked'): Promise<PathName>
   append(mark: Mark, frame: Uint8Array): void
@@ -107,8 +106,6 @@ interface Draft {
   readonly after: number
   readonly options: SendOptions
   readonly call: PromiseWithResolvers<PathName>
-  /** The edge's time of the call if we had lost the edge by then, and otherwise 0. */
-  readonly offlineAtMs: number
   /** Undefined once it is cancelled. */
   body: Uint8Array | undefined
 }
@@ -325,7 +322,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       after: this.#lastOfPriority.get(priority) ?? 0,
       options,
       call: Promise.withResolvers(),
-      offlineAtMs: this.#isOnline ? 0 : Math.floor(this.#host.edgeTimeMs()),
       body: t.encode(BROADCAST_BODY, { fences, message }),
     }
 
@@ -341,7 +337,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
   /** Starts the drafts that can leave, in their order. A cancelled one needs no audience. */
   #releaseDrafts(): void {
-    const canLeave = this.#isOnline || [...this.#recipients.keys()].some(this.#host.hasCarrier)
+    const canLeave = this.#isOnline || [...this.#recipients.keys()].some(this.#host.isReachable)
 
     for (const draft of this.#drafts) {
       if (!canLeave && draft.body !== undefined) {
@@ -354,14 +350,15 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   /** Makes a draft a broadcast to those who are members now. */
-  #start({ number, after, options, call, offlineAtMs, body }: Draft): void {
+  #start({ number, after, options, call, body }: Draft): void {
     const { roster } = this.#host
     const { priority } = options
 
-    // Without the edge we hear of no joins. So the mark includes whoever has joined before the
-    // call, and a member that cannot get the key then knows that it has missed something.
+    // Without the edge we hear of no joins. So the mark includes whoever has joined by now, and a
+    // member that cannot get the key then knows that it has missed something.
+    const offlineAtMs = body && !this.#isOnline ? Math.floor(this.#host.edgeTimeMs()) : 0
     const previousSeenAtMs = this.#mark.seenAtMs
-    const seenAtMs = Math.max(roster.seenAtMs, previousSeenAtMs, body ? offlineAtMs : 0)
+    const seenAtMs = Math.max(roster.seenAtMs, previousSeenAtMs, offlineAtMs)
     this.#mark = { number, seenAtMs }
 
     const isOversized = (body?.length ?? 0) + FRAME_OVERHEAD_BYTES > APPEND_BYTES_MAX

@@ -71,6 +71,28 @@ it('a member that has reloaded gets `missed` if the message could leave over a d
   expect(latecomer.events).not.toContain('missed')
 })
 
+it('a member that reloads after the call gets `missed` if a direct link returns before the edge', async () => {
+  const { ada, bob, cy } = await fillRoom(team, 3, { relayOnly: false })
+  const untilMs = team.world.nowMs + 8 * SECOND
+  for (const { tab } of [bob, cy]) {
+    ada.tab.page.directCutUntilMs.set(tab.page, untilMs)
+    tab.page.directCutUntilMs.set(ada.tab.page, untilMs)
+  }
+
+  await loseEdge(ada)
+  await team.until(() => ada.room.peers.every(({ state }) => state === 'reconnecting'))
+  const call = watch(ada.tab, () => ada.chat.send('hello'))
+  await team.advance(SECOND)
+  const reloaded = await enter(await bob.tab.reload())
+
+  await team.until(() => call.code === 'none')
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(cy.received).toEqual(['hello'])
+  expect(reloaded.events).toContain('missed')
+})
+
 it('a broadcast that has timed out during a long outage holds up no later message', async () => {
   const { ada, bob } = await fillRoom(team)
   await loseEdge(ada)
