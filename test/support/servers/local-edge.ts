@@ -150,6 +150,8 @@ export class LocalEdge {
       assetsFolder: this.#assetsFolder,
       cfHeader: 'Test-CF',
       onLog: this.#onLog,
+      // Vitest shows this log only for a test that fails.
+      isVerbose: this.#onLog === logText && process.env.VITEST !== undefined,
     })
 
     // A start that the test interrupts is no failure. `up()` reports all others.

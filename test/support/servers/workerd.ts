@@ -7,7 +7,10 @@ import { join } from 'node:path'
 import { type ProcessOptions, spawnWorkerd, type Workerd } from '../../../cli/serve/workerd.ts'
 import { listSockets, type WorkerSetup, workerdConfig } from './workerd-config.ts'
 
-export interface WorkerOptions extends WorkerSetup, ProcessOptions {}
+export interface WorkerOptions extends WorkerSetup, ProcessOptions {
+  /** Without this, workerd does not log an exception in an object's socket handler. */
+  readonly isVerbose?: boolean
+}
 
 /** Starts a bundled Worker. Wait for `listening` before you send requests to it. */
 export function launchWorker(options: WorkerOptions): Workerd {
@@ -48,5 +51,6 @@ function launchFrom(folder: string, options: WorkerOptions): Workerd {
   const configFile = join(folder, 'config.capnp')
   writeFileSync(configFile, workerdConfig(options, sockets), { mode: 0o600 })
 
-  return spawnWorkerd([configFile], options, sockets.length)
+  const flags = options.isVerbose ? ['--verbose'] : []
+  return spawnWorkerd([configFile, ...flags], options, sockets.length)
 }
