@@ -26,7 +26,7 @@ afterEach(() => void vi.restoreAllMocks())
 
 const openNotes = (waypost: Waypost) => team.sdk.openPrivateDocument(waypost, 'notes')
 
-/** The simulator knows the script of `some-file.ts` as `some_file_exports`. */
+/** The simulator knows the script of `password-filter.ts` as `password_filter_exports`. */
 function removeScript({ page }: Tab, file: string): void {
   page.missingModules.add(`${file.replaceAll('-', '_')}_exports`)
 }
