@@ -182,7 +182,8 @@ describe('peer exchange with hostile peers', () => {
       says('referrer', Array(8).fill(good), ['https://bad.example/'])
     }
 
-    expect(await known()).toEqual([])
+    // The edge is down too, so a client that knows nobody reports that outage.
+    await expect(known()).rejects.toMatchObject({ code: 'edge-unreachable' })
     expect([discovered, new Set(drops)]).toEqual([[], new Set(['unknown-peer'])])
   })
 
