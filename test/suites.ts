@@ -47,7 +47,7 @@ const LONGER = [
 
   // Rooms and links.
   '{broadcasts.sim,host.sim,send-queue,server/invariants}',
-  '{crowded-room,extra-connections,hostile-member,link-lifetime}.sim',
+  '{crowded-room,extra-connections,hostile-member,link-lifetime,shared-address}.sim',
 ]
 
 /** The tests with real parts that `npm test` runs. */
@@ -114,7 +114,7 @@ const SLOW = [
   'dht/{mesh,rendezvous}.client',
   'monitoring/{client-reports,cost,deployment}.client',
   'peer/{hop,peer}.client',
-  'project/{budget-charges,budgets,cloud-edge,errors,recovery}.client',
+  'project/{budget-charges,budgets,cloud-edge,errors,handles,recovery,test-edge}.client',
   'topics/{clusters,mesh-access,slow-reader}.client',
 
   // Each of these starts Chromium, and most open many pages.
