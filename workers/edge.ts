@@ -21,7 +21,8 @@ export interface EdgeOptions<Env = unknown> {
   readonly path?: string
   /**
    * Decides who may enter. Return what the user may do, or false to refuse. The edge calls it for
-   * each request, and about twice a minute for each open socket.
+   * each request, and about twice a minute for each open socket. Return an `expiresAt` to let
+   * your answer stand for a socket until then, for at most ten minutes, which costs much less.
    *
    * @example
    * const waypost = edge({

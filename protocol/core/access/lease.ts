@@ -11,7 +11,7 @@ import { type Access, type AccessNeed, isReadOnly, type Right, userJson } from '
 import type { Grant } from './grant.ts'
 
 export const ACCESS_LEASE_MS = integer(
-  'On a closed edge, the longest time that a socket keeps working after its token expires or the `authorize` hook refuses it, in ms',
+  'On a closed edge, the longest time that a socket keeps working after its token expires or the `authorize` hook refuses it, in ms. If the hook returns an `expiresAt`, its answer can stand ten times as long, up to ten minutes',
   { default: 60_000, min: 1_000, max: 3_600_000 },
 )
 
@@ -47,8 +47,8 @@ function tokenLeaseMaxMs(accessLeaseMs: number): number {
 
 /**
  * Returns how long a new lease lasts, which is at least `accessLeaseMs`. It lasts longer if the
- * decision is known to hold for longer. A token's claims hold until it expires, whereas the
- * `authorize` hook may decide differently at any time, so its decision holds for 0 ms.
+ * decision is known to hold for longer. A token's claims hold until it expires, and the answer
+ * of the `authorize` hook until the `expiresAt` that it has set.
  */
 export function leaseLifetimeMs(decisionHoldsMs: number, accessLeaseMs: number): number {
   const cappedMs = Math.min(decisionHoldsMs, tokenLeaseMaxMs(accessLeaseMs))

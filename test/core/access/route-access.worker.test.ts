@@ -454,6 +454,22 @@ describe('on a closed edge', () => {
     expect(lease?.lifetimeMs).toBe(60_000)
   })
 
+  it("the hook's own expiry lengthens a lease, up to ten minutes and to the token's expiry", async () => {
+    const lasting = (minutes: number) => ({ expiresAt: new Date(Date.now() + minutes * 60_000) })
+    const leaseMinutes = async (...args: Parameters<typeof withHook>) =>
+      Math.round(Number((await withHook(...args)).lease?.lifetimeMs) / 60_000)
+
+    expect(await leaseMinutes(lasting(5), {}, {})).toBe(5)
+    expect(await leaseMinutes(lasting(60))).toBe(10)
+    expect(await leaseMinutes(lasting(60), lasting(3))).toBe(3)
+  })
+
+  it("a hook that only passes on the token's expiry keeps its short lease", async () => {
+    const authorize = ({ access }: { access?: Access | undefined }) => ({ ...access })
+    const { lease } = await asUser({}, 'lobby', {}, { variables: { authorize } })
+    expect(lease?.lifetimeMs).toBe(60_000)
+  })
+
   it('the hook can refuse or restrict a user, but an undefined field does not lift a restriction', async () => {
     expect((await withHook({}, { rooms: [] }, {})).outcome).toBe(200)
     expect((await withHook(false)).error?.message).toBe('the application refused this user')

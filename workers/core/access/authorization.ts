@@ -136,16 +136,20 @@ export async function issueLease(
 }
 
 /**
- * A lease may last longer than usual if the token is valid for longer. That does not apply if there
- * is a hook, because a hook may change its answer at any time.
+ * A lease may last longer than usual if the decision is known to hold for longer. A hook may change
+ * its answer at any time, unless it has set an expiry of its own. One that returns `{ ...access }`
+ * passes on the token's very `Date`, and has promised nothing by that.
  */
 function chooseLifetimeMs(c: EdgeContext, { expiresAt }: Access): number {
   const usualMs = c.get('settings').ACCESS_LEASE_MS
-  if (c.get('authorize') !== undefined || expiresAt === undefined) {
+  const tokenExpiresAt = c.get('tokenAccess')?.expiresAt
+  const mayHookChange = c.get('authorize') !== undefined && expiresAt === tokenExpiresAt
+  if (mayHookChange || expiresAt === undefined) {
     return usualMs
   }
 
-  return leaseLifetimeMs(expiresAt.getTime() - Date.now(), usualMs)
+  const holdsUntilMs = Math.min(expiresAt.getTime(), tokenExpiresAt?.getTime() ?? Infinity)
+  return leaseLifetimeMs(holdsUntilMs - Date.now(), usualMs)
 }
 
 /**
