@@ -1,16 +1,17 @@
 // The `budget` service, which limits how much each network writes to storage. Before an object
 // writes on behalf of a client, it calls `draw` to charge that client's account. The accounting is
-// done by a ledger in protocol/core/edge/budget/machine.ts, and this class stores one for each
-// network. The platform delays each response until earlier writes are durable, so no approved
-// charge is lost in a restart.
+// done by a ledger in protocol/core/edge/budget/machine.ts, which this class stores. The platform
+// delays each response until earlier writes are durable, so no approved charge is lost in a restart.
+//
+// Each network of a closed edge has its own object, so that its load cannot fail another's writes.
+// The health check calls only that of the default network, which the others notify when they run low.
 
-import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
-import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
+import { DEFAULT_NETWORK, networkOfRoom } from '../../protocol/core/base/names.ts'
 import {
   type BudgetService,
   type BudgetStatus,
   type BudgetUsage,
-  chargedNetwork,
+  budgetService,
 } from '../../protocol/core/edge/budget/budget.ts'
 import {
   readScales,
@@ -24,17 +25,18 @@ import {
   isGranted,
   Ledger,
   type LedgerState,
-  NOTHING,
-  plus,
+  type LedgerTotals,
   type Refill,
 } from '../../protocol/core/edge/budget/machine.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { logFailure } from './log-failure.ts'
 
-/** Followed by the name of a network. */
-const LEDGER_PREFIX = 'ledger/'
-/** Lists the networks whose budget was running out, so that a status check reads no others. */
-const LOW_NETWORKS_KEY = 'low'
-/** A ledger with all its accounts takes up to 1 MB of memory. Others are read again when needed. */
-const LEDGERS_IN_MEMORY_MAX = 64
+const LEDGER_KEY = 'ledger'
+/**
+ * Followed by the name of a network whose budget was running out. The value is its totals at that
+ * time, from which we can tell that a new day or a larger scale has ended the shortage.
+ */
+const LOW_PREFIX = 'low/'
 /**
  * A status check performs a write if the last write is older than this interval, because that is
  * the only way to find out whether Cloudflare still accepts writes. Under `waypost serve`, writes
@@ -42,7 +44,7 @@ const LEDGERS_IN_MEMORY_MAX = 64
  */
 const WRITE_CHECK_MS = 10 * 60_000
 
-interface Settings extends ScaleSettings {
+interface Settings extends ScaleSettings, ServiceEnv {
   readonly SELF_HOSTED?: string
 }
 
@@ -51,140 +53,140 @@ interface Stored {
   readonly savedAtMs: number
 }
 
-interface OpenLedger {
-  /** The network that is charged, which on an open edge may not be the one that was asked for. */
-  readonly network: string
-  readonly ledger: Ledger
-  savedAtMs: number
-}
-
 export class StoredBudget implements BudgetService {
   readonly #kv: SyncKvStorage
   readonly #env: Settings
+  readonly #network: string
   readonly #scales: Scales
-  readonly #openLedgers = new BoundedMap<string, OpenLedger>(LEDGERS_IN_MEMORY_MAX)
+  readonly #ledger: Ledger
+  #savedAtMs: number
+  /** The day on which this instance has reported that the budget is running out. */
+  #reportedDay: number | undefined
 
-  constructor(ctx: DurableObjectState, env: Settings) {
+  constructor(ctx: DurableObjectState, env: Settings, name: string) {
     this.#kv = ctx.storage.kv
     this.#env = env
+    this.#network = networkOfRoom(name)
     this.#scales = readScales(env)
+
+    const { state, savedAtMs = 0 } = this.#kv.get<Stored>(LEDGER_KEY) ?? {}
+    this.#ledger = new Ledger(this.#scales, state)
+    this.#savedAtMs = savedAtMs
   }
 
   /**
    * Charges a cost to the payer's budget. If there is enough left, it also grants an `advance`,
    * from which the caller can pay for later writes without asking again.
    */
-  draw(network: string, payer: number, cost: Cost, advance: Amount): Draw {
-    const open = this.#open(network)
-    const draw = open.ledger.draw(payer, cost, advance, Date.now())
+  draw(payer: number, cost: Cost, advance: Amount): Draw {
+    const draw = this.#ledger.draw(payer, cost, advance, Date.now())
     if (isGranted(draw)) {
-      this.#save(open)
+      this.#save()
     }
 
-    if (open.network !== DEFAULT_NETWORK && isLow(open)) {
-      this.#noteLowNetwork(open.network)
+    if (isLow(this.#ledger) && this.#reportedDay !== this.#ledger.state.day) {
+      this.#reportTotals()
     }
 
     return draw
   }
 
-  refillReserve(network: string, payer: number, refill: Refill): void {
-    const open = this.#open(network)
-    if (open.ledger.refillReserve(payer, refill, Date.now())) {
-      this.#save(open)
+  refillReserve(payer: number, refill: Refill): void {
+    if (this.#ledger.refillReserve(payer, refill, Date.now())) {
+      this.#save()
     }
   }
 
-  release(network: string, bytes: number): void {
-    const open = this.#open(network)
-    open.ledger.release(bytes)
-    this.#save(open)
+  release(bytes: number): void {
+    const wasLow = isLow(this.#ledger)
+    this.#ledger.release(bytes)
+    this.#save()
+
+    if (wasLow && !isLow(this.#ledger)) {
+      this.#reportTotals()
+    }
   }
 
-  recordRestored(network: string, bytes: number): void {
-    const open = this.#open(network)
-    open.ledger.recordRestored(bytes, Date.now())
-    this.#save(open)
+  recordRestored(bytes: number): void {
+    this.#ledger.recordRestored(bytes, Date.now())
+    this.#save()
   }
 
-  lowerStoredBytes(network: string, bytes: number): number {
-    const { ledger } = this.#open(network)
-    const excessBytes = ledger.usage(Date.now()).storedBytes - bytes
+  lowerStoredBytes(bytes: number): number {
+    const excessBytes = this.usage().storedBytes - bytes
     if (excessBytes > 0) {
-      this.release(network, excessBytes)
+      this.release(excessBytes)
     }
 
-    return ledger.storedBytes
+    return this.#ledger.storedBytes
   }
 
-  status({ withUsage } = { withUsage: false }): BudgetStatus {
-    const open = this.#open(DEFAULT_NETWORK)
-    const exhausted = open.ledger.describeExhausted(Date.now())
-    const payerShare = open.ledger.payerShare(Date.now())
+  usage(): BudgetUsage {
+    return this.#ledger.usage(Date.now())
+  }
+
+  #save(): void {
+    // The time is reset first, so that it stays 0 if `put` throws. The next status check then
+    // retries the write and reports the failure.
+    this.#savedAtMs = 0
+    this.#kv.put<Stored>(LEDGER_KEY, { state: this.#ledger.state, savedAtMs: Date.now() })
+    this.#savedAtMs = Date.now()
+  }
+
+  /** No write waits for this report, so none depends on the default network's object. */
+  #reportTotals(): void {
+    if (this.#network === DEFAULT_NETWORK) {
+      return
+    }
+
+    const { day, total, expiring } = this.#ledger.state
+    this.#reportedDay = isLow(this.#ledger) ? day : undefined
+
+    budgetService(this.#env, DEFAULT_NETWORK)
+      .noteNetwork(this.#network, { day, total, expiring })
+      .catch((error: unknown) => {
+        this.#reportedDay = undefined
+        logFailure("a network's budget could not be reported to the health check", error)
+      })
+  }
+
+  // ---- in the default network's object ----------------------------------------------------------
+
+  status(): BudgetStatus {
+    const exhausted = this.#ledger.describeExhausted(Date.now())
+    const payerShare = this.#ledger.payerShare(Date.now())
 
     const writeCheckMs = this.#env.SELF_HOSTED ? 0 : WRITE_CHECK_MS
-    if (Date.now() - open.savedAtMs >= writeCheckMs) {
-      this.#save(open)
+    if (Date.now() - this.#savedAtMs >= writeCheckMs) {
+      this.#save()
     }
 
-    const usage = withUsage ? this.#sumUsage() : undefined
-    return { exhausted, payerShare, lowNetworks: this.#reviewLowNetworks(), usage }
+    return { exhausted, payerShare, lowNetworks: this.#reviewLowNetworks() }
   }
 
-  #noteLowNetwork(network: string): void {
-    const noted = this.#kv.get<string[]>(LOW_NETWORKS_KEY) ?? []
-    if (!noted.includes(network)) {
-      this.#kv.put(LOW_NETWORKS_KEY, [...noted, network])
+  /** An object repeats its report whenever it wakes, so we write only if that is news. */
+  noteNetwork(network: string, totals: LedgerTotals): void {
+    const noted = this.#kv.get<LedgerTotals>(LOW_PREFIX + network)
+    if (isLow(new Ledger(this.#scales, noted)) !== isLow(new Ledger(this.#scales, totals))) {
+      this.#kv.put(LOW_PREFIX + network, totals)
     }
   }
 
   /** Returns the networks whose budget is still running out, and forgets those that recovered. */
   #reviewLowNetworks(): string[] {
-    const noted = this.#kv.get<string[]>(LOW_NETWORKS_KEY) ?? []
-    const stillLow = noted.filter((network) => isLow(this.#open(network)))
-    if (stillLow.length < noted.length) {
-      this.#kv.put(LOW_NETWORKS_KEY, stillLow)
+    const stillLow: string[] = []
+    for (const [key, totals] of [...this.#kv.list<LedgerTotals>({ prefix: LOW_PREFIX })]) {
+      if (isLow(new Ledger(this.#scales, totals))) {
+        stillLow.push(key.slice(LOW_PREFIX.length))
+      } else {
+        this.#kv.delete(key)
+      }
     }
 
     return stillLow
   }
-
-  #sumUsage(): BudgetUsage {
-    let today = NOTHING
-    let storedBytes = 0
-
-    for (const [, { state }] of this.#kv.list<Stored>({ prefix: LEDGER_PREFIX })) {
-      const usage = new Ledger(this.#scales, state).usage(Date.now())
-      today = plus(today, usage.today)
-      storedBytes += usage.storedBytes
-    }
-
-    return { today, storedBytes }
-  }
-
-  #open(requestedNetwork: string): OpenLedger {
-    const network = chargedNetwork(this.#env, requestedNetwork)
-    const inMemory = this.#openLedgers.get(network)
-    if (inMemory !== undefined) {
-      return inMemory
-    }
-
-    const { state, savedAtMs = 0 } = this.#kv.get<Stored>(LEDGER_PREFIX + network) ?? {}
-    const open = { network, ledger: new Ledger(this.#scales, state), savedAtMs }
-    this.#openLedgers.set(network, open)
-    return open
-  }
-
-  #save(open: OpenLedger): void {
-    // The time is reset first, so that it stays 0 if `put` throws. The next status check then
-    // retries the write and reports the failure.
-    open.savedAtMs = 0
-    const stored = { state: open.ledger.state, savedAtMs: Date.now() }
-    this.#kv.put<Stored>(LEDGER_PREFIX + open.network, stored)
-    open.savedAtMs = Date.now()
-  }
 }
 
-function isLow({ ledger }: OpenLedger): boolean {
+function isLow(ledger: Ledger): boolean {
   return ledger.payerShare(Date.now()) < 1
 }

@@ -1,8 +1,7 @@
 // The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the routes for
 // operators.
 
-import type { BudgetService } from '../../protocol/core/edge/budget/budget.ts'
-import { serviceClient } from '../../protocol/core/edge/service-object.ts'
+import { budgetService } from '../../protocol/core/edge/budget/budget.ts'
 import { bootstrapRoute } from '../bootstrap/bootstrap.ts'
 import { passRoutes } from '../bootstrap/passes.ts'
 import { turnRoutes } from '../bootstrap/turn.ts'
@@ -32,10 +31,10 @@ const budgetRoute: Route = {
   bytesMax: 256,
   responses: { 200: s.json('The new total', Stored) },
   async handler(c) {
-    const budget = serviceClient<BudgetService>(c.env, 'budget')
+    const budget = budgetService(c.env, c.get('network'))
     const actual = getBody(c, Stored)
 
-    const storedBytes = await budget.lowerStoredBytes(c.get('network'), actual.storedBytes)
+    const storedBytes = await budget.lowerStoredBytes(actual.storedBytes)
     return c.json({ storedBytes })
   },
 }

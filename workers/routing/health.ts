@@ -4,11 +4,15 @@
 // isolate has just refused requests to protect itself.
 
 import { plural } from '../../protocol/core/base/format.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
-import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
+import {
+  type BudgetStatus,
+  type BudgetUsage,
+  budgetService,
+} from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
-import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../core/feature.ts'
 import { ensureIsolateStarted } from '../core/metrics/counters.ts'
@@ -47,7 +51,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       ),
       budget: s.optional(
         s.described(
-          'Included only for requests with the admin token',
+          'Included only for requests with the admin token. The amounts are those of `network`',
           s.object({
             rowsToday: s.count,
             bytesToday: s.count,
@@ -69,6 +73,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       'With the admin token, the check is not cached and reaches an object of each class.',
     access: 'public',
     priority: 'critical',
+    query: { network: s.networkName },
     responses: {
       200: s.json('The edge is healthy', bodySchema),
       503: s.json(
@@ -86,7 +91,7 @@ interface HealthDetails {
   readonly uptimeMs: number
   readonly warning: string | undefined
   readonly objects?: Readonly<Record<string, ProbeReport>>
-  readonly budget?: BudgetUsage | undefined
+  readonly budget?: BudgetReport | undefined
 }
 
 interface ProbeReport {
@@ -95,7 +100,7 @@ interface ProbeReport {
   readonly reason: string | undefined
 }
 
-interface BudgetUsage {
+interface BudgetReport {
   readonly rowsToday: number
   readonly bytesToday: number
   readonly storedBytes: number
@@ -116,8 +121,9 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
     return refusal
   }
 
-  const [budgetCheck, probes] = await Promise.all([
-    checkBudget(c, { withUsage: true }),
+  const [budgetCheck, usageCheck, probes] = await Promise.all([
+    checkBudget(c),
+    timeCall(() => budgetService(c.env, c.get('network')).usage()),
     probeClasses(c, classes),
   ])
 
@@ -126,26 +132,22 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
     objects[name] = { ok: status === 'ok', latencyMs, reason }
   }
 
-  const decidingCheck = probes.find(({ status }) => status !== 'ok') ?? budgetCheck
+  const decidingCheck = [...probes, usageCheck].find(({ status }) => status !== 'ok') ?? budgetCheck
   const budgetStatus = budgetCheck.value
 
   return respond(c, decidingCheck, {
     uptimeMs,
     warning: budgetWarning(budgetStatus),
     objects,
-    budget: budgetStatus && describeUsage(budgetStatus),
+    budget: budgetStatus && usageCheck.value && describeUsage(usageCheck.value, budgetStatus),
   })
 }
 
-function describeUsage({ usage, lowNetworks }: BudgetStatus): BudgetUsage | undefined {
-  return (
-    usage && {
-      rowsToday: usage.today.rows,
-      bytesToday: usage.today.bytes,
-      storedBytes: usage.storedBytes,
-      lowNetworks,
-    }
-  )
+function describeUsage(
+  { today, storedBytes }: BudgetUsage,
+  { lowNetworks }: BudgetStatus,
+): BudgetReport {
+  return { rowsToday: today.rows, bytesToday: today.bytes, storedBytes, lowNetworks }
 }
 
 /** Builds the response from the deciding check and this isolate's recent load shedding. */
@@ -210,11 +212,8 @@ let cached:
   | { readonly atMs: number; readonly check: Promise<CheckResult<BudgetStatus>> }
   | undefined
 
-async function checkBudget(
-  c: EdgeContext,
-  options?: { withUsage: boolean },
-): Promise<CheckResult<BudgetStatus>> {
-  const result = await timeCall(() => serviceClient<BudgetService>(c.env, 'budget').status(options))
+async function checkBudget(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
+  const result = await timeCall(() => budgetService(c.env, DEFAULT_NETWORK).status())
   const reason = result.value?.exhausted
   return reason === undefined ? result : { ...result, status: 'quota', reason }
 }

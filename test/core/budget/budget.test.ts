@@ -114,7 +114,7 @@ describe('allowances', () => {
     const [ledger, calls] = [new Ledger(readScales({})), { count: 0 }]
     const run = async (_: string, args: readonly unknown[]) => {
       calls.count++
-      return ledger.draw(...(args.slice(1) as [number, Cost, Amount]), nowMs)
+      return ledger.draw(...(args as [number, Cost, Amount]), nowMs)
     }
 
     return {
@@ -195,6 +195,21 @@ it('reports how far the budgets of payers have shrunk', () => {
 
   ledger.recordRestored(STORED_BYTES_MAX, DAY_MS)
   expect(ledger.payerShare(DAY_MS)).toBeLessThan(0.02)
+})
+
+it("pays for a network's writes while the object of another is overloaded, on a closed edge", async () => {
+  let overloaded: string | undefined
+  const getByName = (name: string) => ({
+    async run() {
+      overloaded ??= name
+      return name === overloaded ? Promise.reject(new Error('overloaded')) : { advance: NOTHING }
+    },
+  })
+  const env = { TOKEN_SECRET: 'secret', SERVICE_OBJECTS: { getByName } }
+  const payIn = (network: string) =>
+    new Budget(env, network, () => 0).tryToPay(1, { rows: 1, bytes: 1, retentionDays: 1 })
+
+  expect([await payIn('acme'), await payIn('globex')]).toEqual([false, true])
 })
 
 it('logs a failure of the budget service that its caller does not see', async () => {

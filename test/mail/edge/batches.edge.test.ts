@@ -4,8 +4,8 @@
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
-import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
+import { budgetService } from '../../../protocol/core/edge/budget/budget.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { envelopeCost } from '../../../protocol/mail/cost.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
@@ -101,10 +101,9 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
 it('draws exactly the cost of a batch from the budget, and refunds the envelopes that it does not store', () =>
   deployedWith({ TEST_MAILBOX_MESSAGES_MAX: '4' }, async () => {
     freezeClock()
-    const ledger = serviceClient<BudgetService>(env as unknown as ServiceEnv, 'budget')
+    const ledger = budgetService(env as unknown as ServiceEnv, 'default')
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
-    const readBytesToday = async () =>
-      (await ledger.status({ withUsage: true })).usage?.today.bytes ?? 0
+    const readBytesToday = async () => (await ledger.usage()).today.bytes
     const before = await readBytesToday()
     const headers = { 'CF-Connecting-IP': '203.0.113.69' }
 

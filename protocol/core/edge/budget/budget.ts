@@ -1,6 +1,6 @@
 // Charges the writes of the Worker and the Durable Objects to the storage budgets. Each network's
-// totals are kept in a ledger (machine.ts), which the `budget` service hosts. To reduce calls to
-// the ledger, each isolate holds an allowance for each payer. Everything is drawn before it is
+// totals are kept in a ledger (machine.ts), in an object of the `budget` service. To reduce calls
+// to the ledger, each isolate holds an allowance for each payer. Everything is drawn before it is
 // spent, so no budget is ever exceeded.
 //
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
@@ -17,6 +17,7 @@ import {
   covers,
   type Draw,
   isGranted,
+  type LedgerTotals,
   NOTHING,
   plus,
   type Refill,
@@ -32,26 +33,31 @@ export interface BudgetStatus {
   readonly payerShare: number
   /** The other networks whose payers get less than usual, because their budget is running out. */
   readonly lowNetworks: readonly string[]
-  /** Present only if it was requested. */
-  readonly usage?: BudgetUsage | undefined
 }
 
-/** The sum over all networks. */
 export interface BudgetUsage {
   readonly today: Amount
   readonly storedBytes: number
 }
 
-/** The remote interface of the networks' ledgers. `Ledger` (machine.ts) documents the methods. */
+/** The remote interface of one network's ledger. `Ledger` (machine.ts) documents the methods. */
 export interface BudgetService {
-  draw(network: string, payer: PackedAccount, cost: Cost, advance: Amount): Draw
-  refillReserve(network: string, accountId: number, refill: Refill): void
-  release(network: string, bytes: number): void
-  recordRestored(network: string, bytes: number): void
+  draw(payer: PackedAccount, cost: Cost, advance: Amount): Draw
+  refillReserve(accountId: number, refill: Refill): void
+  release(bytes: number): void
+  recordRestored(bytes: number): void
   /** Lowers the total of stored bytes to this number if it is higher, and returns the new total. */
-  lowerStoredBytes(network: string, bytes: number): number
-  /** The usage takes a row of storage to read for each network. */
-  status(options?: { readonly withUsage: boolean }): BudgetStatus
+  lowerStoredBytes(bytes: number): number
+  usage(): BudgetUsage
+  /** The health check asks this of the default network's object. */
+  status(): BudgetStatus
+  /** Tells the default network's object that another's budget is running out, or has recovered. */
+  noteNetwork(network: string, totals: LedgerTotals): void
+}
+
+/** Returns the object that pays for a network's writes. */
+export function budgetService(env: ServiceEnv, network: string): Remote<BudgetService> {
+  return serviceClient<BudgetService>(env, 'budget', `${chargedNetwork(env, network)}/`)
 }
 
 type LogFailure = (problem: string, error: unknown) => void
@@ -87,7 +93,7 @@ export class Budget {
 
   /** `tryToPay`, `payInOrder` and `release` need `logFailure` for errors that they do not throw. */
   constructor(env: ServiceEnv, network: string, nowMs: () => number, logFailure?: LogFailure) {
-    this.#service = serviceClient<BudgetService>(env, 'budget')
+    this.#service = budgetService(env, network)
     this.#network = network
     this.#nowMs = nowMs
     this.#logFailure = logFailure
@@ -183,12 +189,12 @@ export class Budget {
     }
 
     return this.#service
-      .release(this.#network, bytes)
+      .release(bytes)
       .catch((error: unknown) => this.#logFailure?.('deleted bytes could not be released', error))
   }
 
   refillReserve(accountId: number, refill: Refill): Promise<void> {
-    return this.#service.refillReserve(this.#network, accountId, refill)
+    return this.#service.refillReserve(accountId, refill)
   }
 
   /**
@@ -212,7 +218,7 @@ export class Budget {
     const { missing, advance } = shortfall
     const missingCost = { ...missing, retentionDays: cost.retentionDays }
 
-    return this.#service.draw(this.#network, payer, missingCost, advance).then((draw) => {
+    return this.#service.draw(payer, missingCost, advance).then((draw) => {
       if (isGranted(draw)) {
         return allowance.addAdvance(draw.advance)
       }

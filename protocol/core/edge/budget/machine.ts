@@ -69,6 +69,9 @@ export interface LedgerState extends ReserveState {
   expiring: Map<number, number>
 }
 
+/** The part of the state that determines whether the network's budget is running out. */
+export type LedgerTotals = Pick<LedgerState, 'day' | 'total' | 'expiring'>
+
 /**
  * The result of a draw. On success, `advance` is the amount granted in addition to the cost. On
  * failure, `exhausted` describes the budget that has run out.
@@ -103,7 +106,7 @@ export class Ledger {
   readonly state: LedgerState
   readonly #scales: Scales
 
-  constructor(scales: Scales, state?: LedgerState) {
+  constructor(scales: Scales, state?: LedgerState | LedgerTotals) {
     this.#scales = scales
     this.state = { day: 0, expiring: new Map(), ...unusedBudgets(), ...state }
   }

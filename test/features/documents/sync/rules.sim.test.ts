@@ -157,7 +157,7 @@ describe('a removal', () => {
     const honest = await admin.remove(admin.acl.active.slice(-1))
 
     let releasedBytes = 0
-    interceptLedger(team, (method, [, bytes]) => {
+    interceptLedger(team, (method, [bytes]) => {
       releasedBytes += method === 'release' ? Number(bytes) : 0
     })
 

@@ -301,6 +301,11 @@ describe('budgets', () => {
     expect(health).toMatchObject({ status: 'ok', budget: { lowNetworks: ['initech'] } })
     expect(health.warning).toContain('1 network')
 
+    const rowsOf = async (network: string) =>
+      (await getJson(`/health?network=${network}`, AS_ADMIN)).budget.rowsToday
+    expect(await rowsOf('initech')).toBeGreaterThan(await rowsOf('umbrella'))
+    expect(await rowsOf('hooli')).toBe(0)
+
     await edge.deploy({ vars: { BUDGET_SCALE: '1', USER_BUDGET_SCALE: '0.0025' } })
     expect(await tryAs('initech', 'user-0', write)).toBe('quota')
     expect(await tryAs('initech', 'newcomer', write)).toBe('none')

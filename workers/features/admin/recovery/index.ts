@@ -4,7 +4,7 @@
 // The Worker passes each request on to the object (durable-objects/features/admin/recovery).
 
 import { DEFAULT_NETWORK, networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import type { BudgetService } from '../../../../protocol/core/edge/budget/budget.ts'
+import { budgetService } from '../../../../protocol/core/edge/budget/budget.ts'
 import { serviceClient } from '../../../../protocol/core/edge/service-object.ts'
 import {
   BACKED_UP_STORES,
@@ -210,7 +210,7 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
   const { binding = '', name = '' } = c.req.query()
   if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeName({ binding, name }))) {
     const network = networkOfRoom(name) || DEFAULT_NETWORK
-    await serviceClient<BudgetService>(c.env, 'budget').recordRestored(network, content.length)
+    await budgetService(c.env, network).recordRestored(content.length)
   }
 
   return c.json({ outcome })
