@@ -1,79 +1,127 @@
-// `npm run cost` measures real clients in the production-like mode, and records the results in
-// docs/cost.md. `npm run cost -- direct mail` measures only those scenarios, and prints the cost of
-// each class and method. `--minutes 5` shortens each simulated user session. `--real-time` runs the
-// sessions without advancing any clock, to check that the simulation is accurate.
+// `npm run cost` meters real browsers against local edges, and writes the results into the docs.
+//
+// It takes about 33 minutes, most of them idle. The scenarios run side by side in real time, because
+// to a direct link a jump of the clock looks like a frozen peer, which would wake a sleeping room.
+//
+// - `npm run cost -- chat mail` measures only those scenarios, and leaves the docs alone.
+// - `--minutes 2` shortens the visits, which overstates the cost of arriving.
+// - `--resume` keeps the results that earlier runs have left in dist/cost, and measures the rest.
 
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
-import { availableParallelism } from 'node:os'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect, parseArgs } from 'node:util'
+import { openBrowser } from '../bench/browser.ts'
+import { serveSite } from '../bench/site.ts'
+import { withDeadline } from '../protocol/core/base/promises.ts'
+import { untilTomorrowMs } from '../protocol/core/edge/budget/machine.ts'
 import { buildEdge } from './build-edge.ts'
-import { breakdown, type Result, tables } from './cost/report.ts'
-import { type Measurement, SCENARIOS } from './cost/scenarios.ts'
+import { Deployment, type Stage } from './cost/deployment.ts'
+import { breakdown, type Result, type Results, sections } from './cost/report.ts'
+import {
+  IDLE_WATCH_PER_VISIT,
+  SCENARIOS,
+  type Scenario,
+  type ScenarioName,
+} from './cost/scenarios.ts'
 import { formatMarkdown } from './format-markdown.ts'
-import { root } from './paths.ts'
+import { dist, root } from './paths.ts'
+
+const PAGES = ['README.md', 'docs/cost.md', 'docs/guides/documents.md']
+const SECTION = /<!-- cost (\w+) -->.*?<!-- end -->/gs
+/** Scenarios start this far apart, so that they do not slow each other's handshakes. */
+const STAGGER_MS = 5_000
+const PREPARATION_MS_MAX = 300_000
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  // A user is assumed to be active for two hours a day, in five sessions of 24 minutes.
-  options: { minutes: { type: 'string', default: '24' }, 'real-time': { type: 'boolean' } },
+  // A user is assumed to be active for two hours a day, in five visits of 24 minutes.
+  options: { minutes: { type: 'string', default: '24' }, resume: { type: 'boolean' } },
 })
-const names = positionals.length > 0 ? positionals : Object.keys(SCENARIOS)
+const visitMinutes = Number(values.minutes)
+const visitMs = 60_000 * visitMinutes
+const scenarioMsMax = IDLE_WATCH_PER_VISIT * visitMs + PREPARATION_MS_MAX
+
+const folder = join(dist, 'cost', `${visitMinutes}-minutes`)
+const fileOf = (name: string) => join(folder, `${name}.json`)
 const print = (text: string) => process.stdout.write(`${text}\n`)
 
-async function measure(name: string): Promise<Result> {
-  const scenario = SCENARIOS[name]
-  if (scenario === undefined) {
-    throw new Error(
-      `There is no scenario "${name}". Choose from ${Object.keys(SCENARIOS).join(', ')}.`,
-    )
-  }
+/** A scenario that fails leaves no result, and lets the others finish. */
+async function measure(stage: Stage, name: ScenarioName): Promise<void> {
+  const scenario: Scenario = SCENARIOS[name]
+  rmSync(fileOf(name), { force: true })
 
-  const startMs = performance.now()
-  const args = [
-    name,
-    JSON.stringify({ visitSeconds: 60 * Number(values.minutes), isRealTime: values['real-time'] }),
-  ]
-  const child = fork(join(import.meta.dirname, 'cost', 'measure.ts'), args, {
-    execArgv: ['--disable-warning=ExperimentalWarning'],
-  })
-  let measurement: Measurement | undefined
-  child.on('message', (message: Measurement) => {
-    measurement = message
-  })
-  await once(child, 'close')
+  try {
+    await using deployment = await Deployment.start(stage, scenario)
+    const measurement = await withDeadline(scenario.run(deployment), scenarioMsMax, () => {
+      throw new Error('It did not end in time.')
+    })
 
-  if (measurement === undefined) {
-    throw new Error(`The scenario "${name}" failed.`)
-  }
-
-  print(`${name}: measured in ${Math.round((performance.now() - startMs) / 1_000)} s`)
-
-  if (positionals.length > 0) {
-    print(breakdown(measurement.meters))
-  }
-
-  return { ...scenario, ...measurement }
-}
-
-await buildEdge()
-const results: Result[] = []
-const waiting = names.entries()
-const work = async () => {
-  for (const [at, name] of waiting) {
-    results[at] = await measure(name)
+    const result: Result = { ...scenario, ...measurement }
+    writeFileSync(fileOf(name), JSON.stringify(result))
+    print(`${name}, per ${scenario.unit}:\n${breakdown(result)}`)
+  } catch (error) {
+    print(`${name} failed: ${inspect(error)}`)
   }
 }
-// Run two scenarios per core, because each spends about half of its time waiting.
-await Promise.all(Array.from({ length: 2 * availableParallelism() }, work))
-print(`\n${tables(results)}`)
 
-if (process.argv.length === 2) {
-  const path = join(root, 'docs', 'cost.md')
-  const recorded = `\n\nMeasured on ${new Date().toISOString().slice(0, 10)}.\n\n${tables(results)}\n\n`
-  const section = /(?<=<!-- measured -->).*(?=<!-- end -->)/s
-  const page = readFileSync(path, 'utf8').replace(section, () => recorded)
-  writeFileSync(path, formatMarkdown(page))
+async function measureSideBySide(names: readonly ScenarioName[]): Promise<void> {
+  // The edges' clocks run ahead at the end, so we leave a wide margin.
+  if (untilTomorrowMs(Date.now()) < scenarioMsMax + 3 * PREPARATION_MS_MAX) {
+    throw new Error('The budgets would be reset during this run. Start it after 00:00 UTC.')
+  }
+
+  await buildEdge()
+  mkdirSync(folder, { recursive: true })
+
+  await using stack = new AsyncDisposableStack()
+  const { port } = stack.use(await serveSite(['cost']))
+  const newPage = await openBrowser(stack)
+  const stage = { newPage, pageUrl: `http://127.0.0.1:${port}/cost/`, visitMs }
+
+  print(`Measuring visits of ${visitMinutes} minutes, in real time.`)
+  await Promise.all(
+    names.map((name, at) => sleep(at * STAGGER_MS).then(() => measure(stage, name))),
+  )
+}
+
+function publish(results: Results): void {
+  const texts = sections(results, visitMinutes)
+  const fill = (_: string, name: string) => {
+    if (texts[name] === undefined) {
+      throw new Error(`There is no section "${name}".`)
+    }
+
+    return `<!-- cost ${name} -->\n\n${texts[name]}\n\n<!-- end -->`
+  }
+
+  for (const page of PAGES) {
+    const path = join(root, page)
+    writeFileSync(path, formatMarkdown(readFileSync(path, 'utf8').replace(SECTION, fill)))
+  }
+
+  print(`Updated ${PAGES.join(', ')}.`)
+}
+
+const allNames = Object.keys(SCENARIOS)
+const unknown = positionals.find((name) => !allNames.includes(name))
+if (unknown !== undefined) {
+  throw new Error(`There is no scenario "${unknown}". Choose from ${allNames.join(', ')}.`)
+}
+
+const names = (positionals.length > 0 ? positionals : allNames) as ScenarioName[]
+const findMissing = () => names.filter((name) => !existsSync(fileOf(name)))
+const due = values.resume ? findMissing() : names
+if (due.length > 0) {
+  await measureSideBySide(due)
+}
+
+const failed = findMissing()
+if (failed.length > 0) {
+  throw new Error(`These scenarios failed: ${failed.join(', ')}. Repeat them with --resume.`)
+}
+
+if (positionals.length === 0) {
+  const read = (name: string) => JSON.parse(readFileSync(fileOf(name), 'utf8'))
+  publish(Object.fromEntries(names.map((name) => [name, read(name)])) as Results)
 }

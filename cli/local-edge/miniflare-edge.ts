@@ -21,7 +21,7 @@ export interface MiniflareEdge {
 
 export async function startMiniflareEdge(
   options: LaunchOptions,
-  host: HostOptions = {},
+  { tickMs = TICK_MS, ...host }: HostOptions & { readonly tickMs?: number } = {},
 ): Promise<MiniflareEdge> {
   const worker = await startMiniflare({ ...host, ...simulatedWorker(options) })
 
@@ -36,7 +36,7 @@ export async function startMiniflareEdge(
     await gateway.listen(options.port ?? 0)
 
     // This drives the platform's periodic work until we close, and reports its own failures.
-    void platformClient.keepTicking()
+    void platformClient.keepTicking(tickMs)
 
     const close = async () => {
       if (platformClient.isClosed) {
@@ -130,9 +130,9 @@ class PlatformClient {
   }
 
   /** Lets the platform do its periodic work until the edge is closed. Failures become warnings. */
-  async keepTicking(): Promise<void> {
+  async keepTicking(tickMs: number): Promise<void> {
     while (!this.isClosed) {
-      await sleep(TICK_MS, undefined, { ref: false })
+      await sleep(tickMs, undefined, { ref: false })
       await this.#callInBackground('tick', [])
     }
   }

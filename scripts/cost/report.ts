@@ -1,9 +1,17 @@
-// Turns measurements into the tables of docs/cost.md.
+// Turns measurements into the generated sections of docs/cost.md and of the pages that quote it.
 
-import { FREE_PLAN, type Meters } from '../../protocol/core/testing/ledger.ts'
-import type { Measurement, Scenario } from './scenarios.ts'
+import {
+  NETWORK_BUDGET,
+  PAYER_BUDGET,
+  type Scales,
+} from '../../protocol/core/edge/budget/limits.ts'
+import { isGranted, Ledger, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import { FREE_PLAN, type Usage } from '../../protocol/core/testing/ledger.ts'
+import { sharedIntervalMs } from '../../protocol/rooms/membership/pacing.ts'
+import type { Measurement, Scenario, ScenarioName } from './scenarios.ts'
 
 export type Result = Pick<Scenario, 'title' | 'unit'> & Measurement
+export type Results = Readonly<Record<ScenarioName, Result>>
 
 /**
  * The Workers Paid plan in US dollars, as of 2026-11-21: the amount included each month, and the
@@ -20,8 +28,25 @@ const METERS = [
 
 const USERS = 1_000
 const HOURS_PER_USER = 2
+const CLASS_SIZE = 50
+/** The low end of what we assume that one object sustains, if each call writes. */
+const OBJECT_CALLS_PER_SECOND = 200
+
+/** The object requests that a socket message and a ping count as. */
+interface Counting {
+  readonly title: string
+  readonly message: number
+  readonly ping: number
+}
+
+/** Cloudflare documents its ratio for socket messages only for billing, so we count three ways. */
+const AS_BILLED: Counting = { title: 'on the Free plan', message: 1 / 20, ping: 0 }
+const EACH_MESSAGE: Counting = { title: 'If it counts every socket message', message: 1, ping: 0 }
+const EACH_PING: Counting = { title: 'If it counts pings too', message: 1, ping: 1 }
+const COUNTINGS = [AS_BILLED, EACH_MESSAGE, EACH_PING]
 
 const format = (value: number) => value.toLocaleString('en-US', { maximumSignificantDigits: 3 })
+const roughly = (value: number) => format(Number(value.toPrecision(2)))
 
 function table(titles: readonly string[], rows: readonly (readonly string[])[]): string {
   return [titles, titles.map(() => '---'), ...rows]
@@ -29,63 +54,198 @@ function table(titles: readonly string[], rows: readonly (readonly string[])[]):
     .join('\n')
 }
 
-export function tables(results: readonly Result[]): string {
-  const measured = results.map(({ title, unit, note, meters, units }) => [
-    note === undefined ? title : `${title} (${note})`,
-    unit,
-    ...METERS.map(({ name }) => format(meters[name] / units)),
-    format((meters.socketMessages + meters.pings) / units),
+/** Returns the text for each `<!-- cost NAME -->` in the docs. */
+export function sections(results: Results, visitMinutes: number): Record<string, string> {
+  const { chat, partyserver, relayed, document, typist, mail } = results
+  const withUnit = (...units: Result['unit'][]) =>
+    Object.values(results).filter(({ unit }) => units.includes(unit))
+
+  return {
+    summary: summary([chat, partyserver, relayed, document, mail]),
+    date: `Measured on ${new Date().toISOString().slice(0, 10)}, with visits of ${visitMinutes} minutes.`,
+    users: dailyUsers(withUnit('user-hour')),
+    meters: meterTable(withUnit('user-hour', 'user', 'hour', 'day')),
+    tabs: idleTabs(withUnit('tab-day')),
+    class: `At one address, the budget lasts about ${typingTime(results.class, 1, 1)} for one typist, but ${typingTime(results.class, CLASS_SIZE, 1)} for a class of ${CLASS_SIZE} who each write their own document.`,
+    typing: typingTable(results.class),
+    cursors: cursorTable(),
+    ceilings: ceilings([chat, document, typist, mail]),
+  }
+}
+
+// ---- Cloudflare's plans -------------------------------------------------------------------------
+
+function perUnit({ meters, units }: Result, name: keyof Usage, counting = AS_BILLED): number {
+  const { calls, alarms, socketMessages, pings } = meters
+  const objectRequests = calls + alarms + socketMessages * counting.message + pings * counting.ping
+
+  return { ...meters, objectRequests }[name] / units
+}
+
+function unitsInFreePlan(result: Result, counting: Counting): number {
+  return Math.min(...METERS.map(({ name }) => FREE_PLAN[name] / perUnit(result, name, counting)))
+}
+
+const formatCount = (count: number) => (count === Infinity ? 'no limit' : format(Math.floor(count)))
+
+function usersInFreePlan(result: Result, counting: Counting): string {
+  return formatCount(unitsInFreePlan(result, counting) / HOURS_PER_USER)
+}
+
+function monthlyPrice(result: Result): string {
+  let dollars = PLAN_DOLLARS
+  for (const { name, included, perMillion } of METERS) {
+    const used = 30 * USERS * HOURS_PER_USER * perUnit(result, name)
+    dollars += (Math.max(0, used - included) / 1e6) * perMillion
+  }
+
+  return `$${dollars.toFixed(2)} a month`
+}
+
+const USERS_TITLE = `Daily users ${AS_BILLED.title}`
+const PRICE_TITLE = `${format(USERS)} daily users on the Paid plan`
+
+function summary(results: readonly Result[]): string {
+  const rows = results.map((result) => [
+    result.title,
+    usersInFreePlan(result, AS_BILLED),
+    usersInFreePlan(result, EACH_MESSAGE),
+    monthlyPrice(result),
   ])
 
-  const sessions = results.filter(({ unit }) => unit === 'user-hour')
+  return table(['App', USERS_TITLE, EACH_MESSAGE.title, PRICE_TITLE], rows)
+}
+
+function dailyUsers(results: readonly Result[]): string {
+  const rows = results.map((result) => [
+    result.title,
+    ...COUNTINGS.map((counting) => usersInFreePlan(result, counting)),
+    formatCount((NETWORK_BUDGET.rows * result.units) / result.chargedRows / HOURS_PER_USER),
+    monthlyPrice(result),
+  ])
+  const limits = [USERS_TITLE, EACH_MESSAGE.title, EACH_PING.title, 'In the default budget']
+
+  return table(['Scenario', ...limits, PRICE_TITLE], rows)
+}
+
+function meterTable(results: readonly Result[]): string {
+  const rows = results.map((result) => [
+    result.note === undefined ? result.title : `${result.title} (${result.note})`,
+    result.unit,
+    ...METERS.map(({ name }) => format(perUnit(result, name))),
+    format(result.meters.socketMessages / result.units),
+    format(result.meters.pings / result.units),
+  ])
+
   const titles = METERS.map(({ title }) => title)
+  return table(['Scenario', 'per', ...titles, 'socket messages', 'pings'], rows)
+}
+
+function idleTabs(results: readonly Result[]): string {
+  const rows = results.map((result) => [
+    result.title,
+    format(perUnit(result, 'objectRequests')),
+    format(perUnit(result, 'rowsWritten')),
+    ...COUNTINGS.map((counting) => formatCount(unitsInFreePlan(result, counting))),
+  ])
+  const limits = [`Tabs ${AS_BILLED.title}`, EACH_MESSAGE.title, EACH_PING.title]
+
+  return table(['What is open', 'Object requests a day', 'Rows written a day', ...limits], rows)
+}
+
+// ---- typing, cursors and ceilings ---------------------------------------------------------------
+
+function formatHours(hours: number): string {
+  return hours < 2 ? `${roughly(60 * hours)} minutes` : `${roughly(hours)} hours`
+}
+
+/** Budgets shrink as the network's runs out, so we let a real ledger say where they end. */
+function rowsUntilQuota(payers: number, scales: Scales): number {
+  const ledger = new Ledger(scales)
+  const cost = { rows: 1, bytes: 0, retentionDays: 1 }
+
+  let payer = 0
+  while (isGranted(ledger.draw(payer, cost, NOTHING, 0))) {
+    payer = (payer + 1) % payers
+  }
+
+  return ledger.usage(0).today.rows
+}
+
+function typingTime(result: Result, typists: number, payers: number, scale = 1): string {
+  const { chargedRows, units, openingRows = 0 } = result
+  const rowsEach = rowsUntilQuota(payers, { network: scale, payer: scale }) / typists
+
+  return formatHours((rowsEach - openingRows) / (chargedRows / units))
+}
+
+function typingTable(result: Result): string {
+  const { chargedRows, units, openingRows = 0 } = result
+  const scale = 10
+  const rows = [
+    ['One typist', typingTime(result, 1, 1)],
+    [`A class of ${CLASS_SIZE} at one address, without logins`, typingTime(result, CLASS_SIZE, 1)],
+    [
+      `The same, with \`USER_BUDGET_SCALE\` and \`BUDGET_SCALE\` at ${scale}`,
+      typingTime(result, CLASS_SIZE, 1, scale),
+    ],
+    [`A class of ${CLASS_SIZE} with logins`, typingTime(result, CLASS_SIZE, CLASS_SIZE)],
+  ]
+
   return [
-    table(['Scenario', 'per', ...titles, 'socket messages'], measured),
-    `A day with ${format(USERS)} users who spend ${HOURS_PER_USER} hours each, as a share of the Free plan's daily limits:`,
-    table(['Scenario', ...titles, 'Paid plan, per month'], sessions.map(projection)),
-    'The daily users that fit into the Free plan, depending on how its limit counts socket messages:',
-    table(
-      ['Scenario', 'if 20 messages are one request', 'if each message is one request'],
-      sessions.map(capacities),
-    ),
+    `A newcomer's first document is charged about ${roughly(openingRows)} rows, and an hour of typing ${roughly(chargedRows / units)}. An address or a user has ${format(PAYER_BUDGET.rows)} a day, and a network ${format(NETWORK_BUDGET.rows)}.`,
+    table(['Who types, each in their own document', "The day's budget lasts"], rows),
   ].join('\n\n')
 }
 
-function projection({ title, meters, units }: Result): string[] {
-  const day = METERS.map((meter) => ({
-    ...meter,
-    used: (meters[meter.name] / units) * USERS * HOURS_PER_USER,
-  }))
-  const shares = day.map(({ name, used }) => used / FREE_PLAN[name])
-  const dollars = day.reduce(
-    (sum, { used, included, perMillion }) =>
-      sum + (Math.max(0, 30 * used - included) / 1e6) * perMillion,
-    PLAN_DOLLARS,
-  )
+function cursorTable(): string {
+  const row = (members: number, moving: number) => {
+    const perSecond = 1_000 / sharedIntervalMs(members, moving - 1)
+    const requests = 3_600 * perSecond * moving * AS_BILLED.message
+    const lasts = formatHours(FREE_PLAN.objectRequests / requests)
 
-  const percentages = shares.map((share) => `${Math.round(100 * share)}%`)
-  return [title, ...percentages, `$${dollars.toFixed(2)}`]
-}
-
-/** Cloudflare documents its ratio for socket messages only for billing, so we count both ways. */
-function capacities({ title, meters, units }: Result): string[] {
-  const { calls, alarms, socketMessages, pings } = meters
-  const withoutRatio = { ...meters, objectRequests: calls + alarms + socketMessages + pings }
-
-  const countUsersThatFit = (usage: Meters) => {
-    const hoursThatFit = METERS.map(({ name }) => FREE_PLAN[name] / (usage[name] / units))
-    return format(Math.floor(Math.min(...hoursThatFit) / HOURS_PER_USER))
+    return [format(members), format(moving), roughly(perSecond), format(requests), lasts]
   }
 
-  return [title, countUsersThatFit(meters), countUsersThatFit(withoutRatio)]
+  return table(
+    [
+      'Members',
+      'Moving',
+      'Updates per second, each',
+      'Object requests per hour',
+      "The Free plan's day lasts",
+    ],
+    [30, 100].flatMap((members) => [row(members, 1), row(members, members)]),
+  )
 }
 
-/** Lists each counter of a whole run by route, class and method, largest first. */
-export function breakdown({ by }: Meters): string {
-  const lines = Object.entries(by).map(([counter, amounts]) => {
+function ceilings(results: readonly Result[]): string {
+  const usersAtOnce = ({ meters, units }: Result, service: string) => {
+    const calls = Object.entries(meters.by.calls)
+      .filter(([label]) => label.startsWith(`ServiceObject#${service}.`))
+      .reduce((sum, [, count]) => sum + count, 0)
+
+    return calls === 0 ? 'no limit' : roughly((3_600 * OBJECT_CALLS_PER_SECOND * units) / calls)
+  }
+
+  return table(
+    [
+      `Users at once, at ${OBJECT_CALLS_PER_SECOND} calls a second`,
+      "A network's budget",
+      "The edge's metrics",
+    ],
+    results.map((each) => [each.title, usersAtOnce(each, 'budget'), usersAtOnce(each, 'metrics')]),
+  )
+}
+
+/** Lists each counter per unit by route, class and method, largest first. */
+export function breakdown({ meters, units, chargedRows }: Result): string {
+  const { storedBytes: _, ...counters } = meters.by
+  const lines = Object.entries(counters).map(([counter, amounts]) => {
     const largestFirst = Object.entries(amounts).sort(([, a], [, b]) => b - a)
-    return `  ${counter}: ${largestFirst.map(([label, amount]) => `${label} ${amount}`).join(', ') || 0}`
+    const parts = largestFirst.map(([label, amount]) => `${label} ${format(amount / units)}`)
+    return `  ${counter}: ${parts.join(', ') || 0}`
   })
 
-  return lines.join('\n')
+  return [...lines, `  chargedRows: ${format(chargedRows / units)}`].join('\n')
 }

@@ -1,35 +1,48 @@
-// The scenarios that `npm run cost` measures. Most cover one session of ten users, from when they
-// connect until the edge is idle again. Each scenario also checks that its work was done, so that a
-// broken scenario cannot report a misleadingly low cost.
+// The scenarios that `npm run cost` measures. Most cover one visit, from when the users open the app
+// until the edge is idle again. Each also checks that its work was done, so that a broken scenario
+// cannot report a misleadingly low cost.
 
-import { chromium } from 'playwright-core'
-import type { Meters } from '../../cli/test-edge.ts'
-import { openDocument } from '../../client/features/documents/index.ts'
-import { findBrowser } from '../find-browser.mjs'
-import type { Setup, Simulation } from './simulation.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Apps } from '../../bench/pages/cost.ts'
+import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
+import type { Meters } from '../../protocol/core/testing/ledger.ts'
+import { seeded } from '../../test/support/seeded-random.ts'
+import type { Deployment, Setup, Tab } from './deployment.ts'
 
-const USERS = Array.from({ length: 10 }, (_, number) => `user-${number}`)
 /** Each user sends 50 messages an hour. */
-const MESSAGE_EVERY_SECONDS = 72
-/** Number of mail messages that each user sends per session, which adds up to 20 a day. */
-const MAILS_PER_VISIT = 4
-/** Time allowed after a session for the remaining reports and alarms that it causes. */
-const WIND_DOWN_SECONDS = 600
+const MESSAGE_EVERY_MS = 72_000
+/** This adds up to 20 a day. */
+const OFFLINE_MAILS_PER_VISIT = 4
+/** Users arrive this far apart, and get this long for the last message to arrive. */
+const MOMENT_MS = 3_000
+/** Objects hibernate and caches expire within this time. */
+const REST_MS = 25_000
+/** What an arrival causes has ended after this time. */
+const SETTLE_MS = 90_000
+/** Time allowed after a visit for the remaining reports and alarms that it causes. */
+const WIND_DOWN_MS = 600_000
+/** An idle tab is watched for half an hour, into which the periods of the usual chores divide. */
+export const IDLE_WATCH_PER_VISIT = 30 / 24
+/** We measure this many pupils of a class, since each costs the same. */
+const PUPILS = 5
+const BUDGET_POLL_MS = 10_000
 
 export interface Measurement {
   readonly meters: Meters
+  /** The rows that Waypost's own budget was charged. */
+  readonly chargedRows: number
   /** The amount of usage that was measured, in the scenario's unit (such as user-hours). */
   readonly units: number
+  /** What each user was charged before that usage began. */
+  readonly openingRows?: number
   readonly note?: string
 }
 
 export interface Scenario extends Setup {
   readonly title: string
-  readonly unit: 'user-hour' | 'user' | 'hour' | 'day'
-  run(simulation: Simulation): Promise<Measurement>
+  readonly unit: 'user-hour' | 'tab-day' | 'typing-hour' | 'user' | 'hour' | 'day'
+  run(deployment: Deployment): Promise<Measurement>
 }
-
-const userHours = ({ visitSeconds }: Simulation) => (USERS.length * visitSeconds) / 3_600
 
 function check(isTrue: boolean, problem: string): void {
   if (!isTrue) {
@@ -37,208 +50,341 @@ function check(isTrue: boolean, problem: string): void {
   }
 }
 
-/** Lets the edge create its tables, which happens once per deployment. */
-async function warmUp(simulation: Simulation): Promise<void> {
-  const waypost = await simulation.connect('first', true)
-  await waypost.room('first').ready
-  await simulation.run(5)
-  await waypost.close()
-  await simulation.skip(60)
-}
+// ---- the course of a visit ----------------------------------------------------------------------
 
-async function visit(simulation: Simulation, work: () => Promise<void>): Promise<Meters> {
-  await warmUp(simulation)
-  return simulation.measure(async () => {
-    await work()
-    await simulation.skip(WIND_DOWN_SECONDS)
-  })
-}
-
-/** Connects the users one after another, a few seconds apart. */
-async function arrive<Result>(
-  simulation: Simulation,
-  users: readonly string[],
-  enter: (user: string) => Promise<Result>,
-) {
-  const entered: Result[] = []
-  for (const user of users) {
-    entered.push(await enter(user))
-    await simulation.run(3)
+async function arrive<App extends keyof Apps>(deployment: Deployment, app: App, users: number) {
+  const tabs: Tab<App>[] = []
+  while (tabs.length < users) {
+    tabs.push(await deployment.open(app, `user-${tabs.length}`))
+    await sleep(MOMENT_MS)
   }
 
-  return entered
+  return tabs
 }
 
-async function chat(simulation: Simulation): Promise<Measurement> {
+/** An earlier visit creates what is created only once: tables, identities and mailboxes. */
+async function warmUp(deployment: Deployment, app: keyof Apps, users = 1): Promise<void> {
+  await arrive(deployment, app, users)
+  await deployment.leave()
+}
+
+async function measure(
+  deployment: Deployment,
+  units: number,
+  work: () => Promise<unknown>,
+): Promise<Measurement> {
+  const { controls } = deployment.edge
+  const chargedBefore = await deployment.chargedRows()
+  await sleep(REST_MS)
+
+  await controls.resetMeters()
+  await work()
+  const meters = await controls.meters()
+
+  return { meters, units, chargedRows: (await deployment.chargedRows()) - chargedBefore }
+}
+
+/** The edge's clock jumps only at the end, when no client is left to notice. */
+function measureVisit<App extends keyof Apps>(
+  deployment: Deployment,
+  app: App,
+  users: number,
+  stay: (tabs: readonly Tab<App>[]) => Promise<unknown>,
+): Promise<Measurement> {
+  return measure(deployment, (users * deployment.stage.visitMs) / HOUR_MS, async () => {
+    await stay(await arrive(deployment, app, users))
+    await deployment.leave()
+    await sleep(MOMENT_MS)
+    await deployment.edge.controls.advance(WIND_DOWN_MS)
+  })
+}
+
+/** Lets each user act once in every period of the visit. Resolves to the number of actions. */
+async function takeTurns<User>(
+  { stage }: Deployment,
+  users: readonly User[],
+  act: (user: User, next: User) => Promise<unknown>,
+  periodMs = MESSAGE_EVERY_MS,
+): Promise<number> {
+  const startMs = Date.now()
+  const turns = Math.round((users.length * stage.visitMs) / periodMs)
+
+  for (let turn = 0; turn < turns; turn++) {
+    await act(users[turn % users.length] as User, users[(turn + 1) % users.length] as User)
+    await sleep(Math.max(0, startMs + ((turn + 1) / turns) * stage.visitMs - Date.now()))
+  }
+
+  return turns
+}
+
+// ---- chats, mail, topics and the DHT ------------------------------------------------------------
+
+async function chat(deployment: Deployment, users = 2): Promise<Measurement> {
+  const { server, relayOnly } = deployment.setup
+  const app = server === 'partyserver' ? server : 'chat'
+  const expectedPath = app === 'chat' && !relayOnly ? 'direct' : 'relay'
   const paths: string[] = []
-  let sent = 0
-  const meters = await visit(simulation, async () => {
-    const users = await arrive(simulation, USERS, async (user) => {
-      const waypost = await simulation.connect(user)
-      const room = await waypost.room('lobby', { presence: { name: user } }).ready
-      const channel = room.channel('chat')
-      channel.on('message', (_, { via }) => paths.push(via))
 
-      return { waypost, channel }
-    })
-
-    await simulation.run(simulation.visitSeconds, async (second) => {
-      const sender = users[(second % MESSAGE_EVERY_SECONDS) / 7]
-      if (sender === undefined) {
-        return
-      }
-
-      await sender.channel.send('A chat message of an ordinary length.')
-      sent++
-    })
-
-    for (const { waypost } of users) {
-      await waypost.close()
+  await warmUp(deployment, app, 2)
+  const measurement = await measureVisit(deployment, app, users, async (tabs) => {
+    const sent = await takeTurns(deployment, tabs, (tab) => tab.evaluate(({ send }) => send()))
+    for (const tab of tabs) {
+      paths.push(...(await tab.evaluate((page) => page.paths)))
     }
+
+    check(paths.length === sent * (users - 1), `${sent} messages had ${paths.length} deliveries`)
   })
 
-  check(
-    paths.length === sent * (USERS.length - 1),
-    `${sent} messages had ${paths.length} deliveries`,
-  )
-  const directPercent = Math.round(
-    (100 * paths.filter((via) => via === 'direct').length) / paths.length,
-  )
-
-  return { meters, units: userHours(simulation), note: `${directPercent}% direct` }
+  const share = paths.filter((path) => path === expectedPath).length / paths.length
+  return { ...measurement, ...(share < 1 && { note: `${Math.floor(100 * share)}% direct` }) }
 }
 
-async function documents(simulation: Simulation): Promise<Measurement> {
-  const meters = await visit(simulation, async () => {
-    const users = await arrive(simulation, USERS, async (user) => {
-      const waypost = await simulation.connect(user)
-      const room = await waypost.room('notes', { password: 'correct horse' }).ready
-      return { waypost, notes: await openDocument(room).ready }
-    })
-    let typed = 0
-    await simulation.run(simulation.visitSeconds, (second) => {
-      // The users take turns, a minute each.
-      const text = users[Math.floor(second / 60) % users.length]?.notes.doc.getText()
-      text?.insert(text.length, 'word ')
-      typed += 'word '.length
-    })
+const idOf = (tab: Tab<'mail' | 'dht'>) => tab.evaluate(({ id }) => id)
+const sendMail = (tab: Tab<'mail'>, to: string) => tab.evaluate(({ send }, id) => send(id), to)
 
-    await simulation.run(15)
+async function checkMail(tabs: readonly Tab<'mail'>[], sent: number): Promise<void> {
+  let count = 0
+  for (const tab of tabs) {
+    count += await tab.evaluate(({ received }) => received.length)
+  }
 
-    for (const { waypost, notes } of users) {
-      check(
-        notes.doc.getText().length === typed && notes.saved === 'edge',
-        'the edits did not reach everyone',
-      )
-      await waypost.close()
-    }
+  check(count === sent, `${count} of ${sent} messages arrived`)
+}
+
+async function onlineMail(deployment: Deployment): Promise<Measurement> {
+  await warmUp(deployment, 'mail', 2)
+  return measureVisit(deployment, 'mail', 2, async (tabs) => {
+    const sent = await takeTurns(deployment, tabs, async (tab, to) => sendMail(tab, await idOf(to)))
+    await checkMail(tabs, sent)
   })
+}
 
-  return { meters, units: userHours(simulation) }
+/** Two users are never online together. Each visit finds the other's messages and receipts. */
+async function offlineMail(deployment: Deployment): Promise<Measurement> {
+  const [first = '', second = ''] = await Promise.all(
+    (await arrive(deployment, 'mail', 2)).map(idOf),
+  )
+  await deployment.leave()
+
+  for (const [user, to] of Object.entries({ 'user-0': second, 'user-1': first })) {
+    const tab = await deployment.open('mail', user)
+    for (let sent = 0; sent < OFFLINE_MAILS_PER_VISIT; sent++) {
+      await sendMail(tab, to)
+      await sleep(MOMENT_MS)
+    }
+
+    await deployment.leave()
+  }
+
+  return measureVisit(deployment, 'mail', 1, async (tabs) => {
+    const periodMs = deployment.stage.visitMs / OFFLINE_MAILS_PER_VISIT
+    await takeTurns(deployment, tabs, (tab) => sendMail(tab, second), periodMs)
+    await checkMail(tabs, OFFLINE_MAILS_PER_VISIT)
+  })
+}
+
+async function firstVisit(deployment: Deployment): Promise<Measurement> {
+  await deployment.open('mail', 'someone-else')
+  await sleep(MOMENT_MS)
+  await deployment.leave()
+
+  const before = await deployment.edge.controls.meters()
+  const measurement = await measureVisit(deployment, 'mail', 1, () => sleep(REST_MS))
+  const storedBytes = measurement.meters.storedBytes - before.storedBytes
+
+  return { ...measurement, units: 1, note: `${Math.round(storedBytes / 1_000)} kB stored` }
+}
+
+async function topic(deployment: Deployment): Promise<Measurement> {
+  await warmUp(deployment, 'topic')
+  return measureVisit(deployment, 'topic', 2, (tabs) => stayIdle(tabs, deployment.stage.visitMs))
+}
+
+async function dht(deployment: Deployment): Promise<Measurement> {
+  const publish = (tab: Tab<'dht'>) => tab.evaluate((page) => page.publish())
+  await publish(await deployment.open('dht', 'user-0'))
+  await deployment.leave()
+
+  return measureVisit(deployment, 'dht', 2, async (tabs) => {
+    await Promise.all(tabs.map(publish))
+    await takeTurns(deployment, tabs, async (tab, publisher) =>
+      tab.evaluate(({ read }, id) => read(id), await idOf(publisher)),
+    )
+  })
+}
+
+// ---- typing -------------------------------------------------------------------------------------
+
+/** People write in bursts, and sometimes stop to think. This makes about 30 words a minute. */
+const TYPING = {
+  keyMs: [100, 300],
+  burstKeys: [10, 70],
+  pauseMs: [1_000, 5_000],
+  thoughtMs: [10_000, 40_000],
+  burstsPerThought: 5,
+} as const
+
+/** The users of one document write for a whole visit. After each thought, the next one goes on. */
+async function write({ stage }: Deployment, tabs: readonly Tab<'document'>[], seed = 1) {
+  const random = seeded(seed)
+  const between = ([min, max]: readonly [number, number]) => min + random() * (max - min)
+  const endMs = Date.now() + stage.visitMs
+  let typed = 0
+
+  for (let burst = 0; Date.now() < endMs; burst++) {
+    const typist = tabs[Math.floor(burst / TYPING.burstsPerThought) % tabs.length]
+    const delaysMs = Array.from({ length: between(TYPING.burstKeys) }, () => between(TYPING.keyMs))
+    await typist?.evaluate(({ type }, delays) => type(delays), delaysMs)
+    typed += delaysMs.length
+
+    const stopsToThink = (burst + 1) % TYPING.burstsPerThought === 0
+    const pauseMs = between(stopsToThink ? TYPING.thoughtMs : TYPING.pauseMs)
+    await sleep(Math.max(0, Math.min(pauseMs, endMs - Date.now())))
+  }
+
+  await sleep(MOMENT_MS)
+  for (const tab of tabs) {
+    const length = await tab.evaluate(({ text }) => text.length)
+    check(length === typed, `a user sees ${length} of ${typed} characters`)
+    await tab.evaluate(({ sync }) => sync())
+  }
+}
+
+async function typing(deployment: Deployment, users: number): Promise<Measurement> {
+  await warmUp(deployment, 'document', users)
+  return measureVisit(deployment, 'document', users, (tabs) => write(deployment, tabs))
+}
+
+/** Finds out how fast pupils who each write a new document use up the budget of their address. */
+async function schoolClass(deployment: Deployment): Promise<Measurement> {
+  const tabs: Tab<'document'>[] = []
+  for (let pupil = 0; pupil < PUPILS; pupil++) {
+    tabs.push(await deployment.open('document', `pupil-${pupil}`, `essay-${pupil}`))
+    await sleep(MOMENT_MS)
+  }
+
+  const openingRows = await deployment.chargedRows()
+  const [{ rows, afterMs }] = await Promise.all([
+    watchSpending(deployment, openingRows),
+    ...tabs.map((tab, pupil) => write(deployment, [tab], 1 + pupil)),
+  ])
+  check(rows > openingRows, 'the visit was too short to show what typing is charged')
+
+  return {
+    meters: await deployment.edge.controls.meters(),
+    openingRows: openingRows / PUPILS,
+    chargedRows: rows - openingRows,
+    units: (PUPILS * afterMs) / HOUR_MS,
+  }
 }
 
 /**
- * Connects each user for the first time, which creates a persistent identity. Returns the users'
- * peer ids.
+ * The edge draws from a budget in advance, so only a draw shows that the earlier ones have been
+ * spent. Resolves to the time of the visit's last draw, and to the rows that were charged before it.
  */
-function firstVisits(simulation: Simulation): Promise<string[]> {
-  return arrive(simulation, USERS, async (user) => {
-    await using waypost = await simulation.connect(user, true)
-    await simulation.run(10)
-    return waypost.id
-  })
-}
+async function watchSpending(deployment: Deployment, openingRows: number) {
+  const startMs = Date.now()
+  let spent = { rows: openingRows, afterMs: 0 }
+  let rows = openingRows
 
-/** Half of the users are online at a time, and send mail to the offline half. */
-async function mail(simulation: Simulation): Promise<Measurement> {
-  const ids = await firstVisits(simulation)
-  let received = 0
-  const half = async (first: number, seconds: number) => {
-    const users = await arrive(simulation, USERS.slice(first, first + 5), async (user) => {
-      const waypost = await simulation.connect(user, true)
-      waypost.channel('mail').on('message', () => void received++)
-      return waypost
-    })
+  while (Date.now() + BUDGET_POLL_MS < startMs + deployment.stage.visitMs) {
+    const afterMs = Date.now() - startMs
+    await sleep(BUDGET_POLL_MS)
 
-    for (let round = 0; round < MAILS_PER_VISIT; round++) {
-      for (const [at, waypost] of users.entries()) {
-        await waypost.channel('mail').send('See you tomorrow.', { to: ids[5 - first + at] ?? '' })
-      }
-
-      await simulation.run(seconds / MAILS_PER_VISIT)
-    }
-
-    for (const waypost of users) {
-      await waypost.close()
+    const rowsNow = await deployment.chargedRows()
+    if (rowsNow > rows) {
+      spent = { rows, afterMs }
+      rows = rowsNow
     }
   }
 
-  await half(5, 20)
-  const meters = await visit(simulation, async () => {
-    for (const first of [0, 5]) {
-      await half(first, simulation.visitSeconds)
-    }
-  })
-
-  check(received === USERS.length * MAILS_PER_VISIT, `${received} messages arrived`)
-  return { meters, units: userHours(simulation) }
+  return spent
 }
 
-async function newUsers(simulation: Simulation): Promise<Measurement> {
-  const meters = await visit(simulation, async () => void (await firstVisits(simulation)))
-  return {
-    meters,
-    units: USERS.length,
-    note: `${Math.round(meters.storedBytes / (USERS.length + 1) / 1_000)} kB stored`,
+// ---- doing nothing ------------------------------------------------------------------------------
+
+type IdleApp = 'chat' | 'document' | 'mail' | 'topic'
+
+async function stayIdle(tabs: readonly Tab<IdleApp>[], durationMs: number): Promise<void> {
+  await sleep(durationMs)
+
+  for (const tab of tabs) {
+    check(await tab.evaluate(({ isOnline }) => isOnline()), 'a tab has gone offline')
   }
 }
 
-async function dashboard(simulation: Simulation): Promise<Measurement> {
-  const seconds = Math.min(600, simulation.visitSeconds)
-  await warmUp(simulation)
+async function openTabs(deployment: Deployment, app: IdleApp, users: number): Promise<Measurement> {
+  const watchMs = IDLE_WATCH_PER_VISIT * deployment.stage.visitMs
+  const tabs = await arrive(deployment, app, users)
+  await sleep(SETTLE_MS - REST_MS)
 
-  const executablePath = await findBrowser()
-  check(executablePath !== undefined, 'Chromium is not installed; `npm test` installs it')
-
-  await using browser = await chromium.launch({
-    executablePath: executablePath ?? '',
-    args: ['--no-sandbox'],
-  })
-  const page = await browser.newPage({ reducedMotion: 'reduce' })
-  await page.clock.install({ time: Date.now() })
-  await page.goto(`${simulation.edge.url}/#network`)
-  await page.waitForResponse((response) => response.url().includes('/network/') && response.ok())
-  simulation.clocks.push((ms) => page.clock.fastForward(ms))
-  await simulation.run(30)
-
-  return { meters: await simulation.measure(() => simulation.run(seconds)), units: seconds / 3_600 }
+  return measure(deployment, (users * watchMs) / DAY_MS, () => stayIdle(tabs, watchMs))
 }
 
-async function idle(simulation: Simulation): Promise<Measurement> {
-  await warmUp(simulation)
-  await simulation.skip(WIND_DOWN_SECONDS)
-  return { meters: await simulation.measure(() => simulation.skip(86_400)), units: 1 }
+async function dashboard(deployment: Deployment): Promise<Measurement> {
+  const { newPage, visitMs } = deployment.stage
+  await warmUp(deployment, 'chat')
+
+  await using page = await newPage()
+  await page.emulateMedia({ reducedMotion: 'reduce' })
+  await page.goto(`${deployment.edge.gateway.newUrl()}/#network`)
+
+  const measurement = await measure(deployment, visitMs / HOUR_MS, () => sleep(visitMs))
+  const requests = await deployment.edge.controls.requests()
+  check(
+    requests.some(({ path, status }) => path.includes('/network/') && status === 200),
+    'the dashboard has loaded no metrics',
+  )
+
+  return measurement
 }
 
-export const SCENARIOS: Readonly<Record<string, Scenario>> = {
-  direct: { title: 'Chat over direct links', unit: 'user-hour', direct: true, run: chat },
-  relayed: { title: 'Relayed chat', unit: 'user-hour', run: chat },
-  'closed-direct': {
-    title: 'Chat over direct links, closed edge',
-    unit: 'user-hour',
-    direct: true,
-    closed: true,
-    run: chat,
-  },
-  'closed-relayed': {
-    title: 'Relayed chat, closed edge',
-    unit: 'user-hour',
-    closed: true,
-    run: chat,
-  },
-  documents: { title: 'A shared document', unit: 'user-hour', direct: true, run: documents },
-  mail: { title: 'Mail to offline users', unit: 'user-hour', run: mail },
-  'new-users': { title: 'First visit with an identity', unit: 'user', run: newUsers },
+async function idle(deployment: Deployment): Promise<Measurement> {
+  const { controls } = deployment.edge
+  await warmUp(deployment, 'chat')
+  await sleep(MOMENT_MS)
+  await controls.advance(WIND_DOWN_MS)
+
+  await controls.resetMeters()
+  await controls.advance(DAY_MS)
+  return { meters: await controls.meters(), chargedRows: 0, units: 1 }
+}
+
+// ---- the list -----------------------------------------------------------------------------------
+
+function visit(title: string, run: Scenario['run'], setup: Setup = {}): Scenario {
+  return { title, unit: 'user-hour', run, ...setup }
+}
+
+function allDay(title: string, app: IdleApp, users: number): Scenario {
+  return { title, unit: 'tab-day', run: (deployment) => openTabs(deployment, app, users) }
+}
+
+/** They start in this order, so the longest come first. */
+export const SCENARIOS = {
+  'tab-alone': allDay('A room, alone', 'chat', 1),
+  'tab-room': allDay('A room of two', 'chat', 2),
+  'tab-document': allDay('A document of two', 'document', 2),
+  'tab-mail': allDay('Mail', 'mail', 1),
+  chat: visit('A chat of two', chat),
+  partyserver: visit('A chat of two on plain partyserver', chat, { server: 'partyserver' }),
+  relayed: visit('A chat of two, relayed', chat, { relayOnly: true }),
+  tokens: visit('A chat of two, with tokens', chat, { server: 'tokens' }),
+  hook: visit('A chat of two, with a hook', chat, { server: 'hook' }),
+  'hook-expiry': visit('A chat of two, with a hook that sets an expiry', chat, {
+    server: 'hook-with-expiry',
+  }),
+  'chat-ten': visit('A chat of ten', (deployment) => chat(deployment, 10)),
+  document: visit('A document of two', (deployment) => typing(deployment, 2)),
+  typist: visit('A lone typist', (deployment) => typing(deployment, 1)),
+  mail: visit('Mail between online users', onlineMail),
+  'mail-offline': visit('Mail to offline users', offlineMail),
+  topic: visit('An idle topic', topic),
+  dht: visit('The DHT', dht),
+  class: { title: 'A class', unit: 'typing-hour', sharesAddress: true, run: schoolClass },
+  'first-visit': { title: 'A first visit with mail', unit: 'user', run: firstVisit },
   dashboard: { title: 'A dashboard tab', unit: 'hour', run: dashboard },
   idle: { title: 'An idle deployment', unit: 'day', run: idle },
-}
+} satisfies Record<string, Scenario>
+
+export type ScenarioName = keyof typeof SCENARIOS

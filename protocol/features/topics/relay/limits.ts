@@ -1,8 +1,8 @@
 // Limits of a relay object.
 
 /**
- * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator and
- * the cost estimates in docs/cost.md use it too.
+ * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator uses
+ * it too.
  */
 export const WRITE_MS = 0.062
 

@@ -1,0 +1,149 @@
+// One scenario's edge, in the production-like mode, and the tabs of its users. Both run the built
+// package with its default settings.
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { build } from 'esbuild'
+import type { JSHandle, Page } from 'playwright-core'
+import type { NewPage } from '../../bench/browser.ts'
+import type { Apps } from '../../bench/pages/cost.ts'
+import { newSecret } from '../../cli/dev-vars.ts'
+import { type EdgeBuild, packagedBuild } from '../../cli/local-edge/edge-build.ts'
+import { type MiniflareEdge, startMiniflareEdge } from '../../cli/local-edge/miniflare-edge.ts'
+import { createToken } from '../../client/create-token.ts'
+import { dist, root } from '../paths.ts'
+import { workerBundle } from '../source-edge.ts'
+
+const TOKEN_SECRET = newSecret()
+const ADMIN_TOKEN = newSecret()
+/** At the usual rate, looking for objects to hibernate would take most of a run's CPU time. */
+const TICK_MS = 1_000
+const SHARED_ADDRESS = '203.0.113.7'
+
+export interface Setup {
+  /** What is deployed. The default is an open edge. */
+  readonly server?: 'tokens' | 'hook' | 'hook-with-expiry' | 'partyserver'
+  readonly relayOnly?: boolean
+  /** By default, each user has an IP address of their own. */
+  readonly sharesAddress?: boolean
+}
+
+/** What all scenarios of a run have in common. */
+export interface Stage {
+  readonly newPage: NewPage
+  readonly pageUrl: string
+  readonly visitMs: number
+}
+
+export type Tab<App extends keyof Apps> = JSHandle<Awaited<ReturnType<Apps[App]>>>
+
+export class Deployment implements AsyncDisposable {
+  readonly edge: MiniflareEdge
+  readonly stage: Stage
+  readonly setup: Setup
+  /** Each user's browser, which keeps its storage between visits. */
+  readonly #devices = new Map<string, { readonly page: Page; readonly edgeUrl: string }>()
+
+  private constructor(edge: MiniflareEdge, stage: Stage, setup: Setup) {
+    this.edge = edge
+    this.stage = stage
+    this.setup = setup
+  }
+
+  static async start(stage: Stage, setup: Setup): Promise<Deployment> {
+    const vars = {
+      ADMIN_TOKEN,
+      PASS_SECRET: newSecret(),
+      ICE_SERVERS: '[]',
+      ...(setup.server === 'tokens' && { TOKEN_SECRET }),
+    }
+    const options = { cloud: true, vars, build: await buildServer(setup) }
+
+    return new Deployment(await startMiniflareEdge(options, { tickMs: TICK_MS }), stage, setup)
+  }
+
+  /** Loads an app in the user's browser, and resolves when it is ready. */
+  async open<App extends keyof Apps>(app: App, user: string, room = 'lobby'): Promise<Tab<App>> {
+    const { sharesAddress, relayOnly = false } = this.setup
+    const { page, edgeUrl } = this.#devices.get(user) ?? {
+      page: await this.stage.newPage(),
+      edgeUrl: this.edge.gateway.newUrl(sharesAddress ? SHARED_ADDRESS : undefined),
+    }
+    this.#devices.set(user, { page, edgeUrl })
+
+    await page.goto(this.stage.pageUrl)
+    const token = await this.#tokenOf(user)
+    const options = { app: app as keyof Apps, edge: edgeUrl, user, room, relayOnly, token }
+    const tab = await page.evaluateHandle(async (given) => costApps[given.app](given), options)
+    return tab as Tab<App>
+  }
+
+  /** Everyone navigates away from the app. */
+  async leave(): Promise<void> {
+    for (const { page } of this.#devices.values()) {
+      await page.goto('about:blank')
+    }
+  }
+
+  /** Returns the rows that the budget has been charged today. The meters count this request too. */
+  async chargedRows(): Promise<number> {
+    if (this.setup.server === 'partyserver') {
+      return 0
+    }
+
+    const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
+    const response = await fetch(`${this.edge.gateway.newUrl()}/health`, { headers })
+    const { budget, reason } = await response.json()
+    if (budget === undefined) {
+      throw new Error(`The health check answered with status ${response.status}: ${reason}.`)
+    }
+
+    return budget.rowsToday
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    try {
+      await Promise.all(Array.from(this.#devices.values(), ({ page }) => page.close()))
+    } finally {
+      await this.edge.close()
+    }
+  }
+
+  async #tokenOf(userId: string): Promise<string | undefined> {
+    const { server } = this.setup
+    return server === 'tokens' ? createToken(TOKEN_SECRET, { userId }) : server && userId
+  }
+}
+
+// ---- the servers --------------------------------------------------------------------------------
+
+const PARTYSERVER = `import { routePartykitRequest } from 'partyserver'
+export { Chat } from './bench/bare/partyserver.ts'
+export default { fetch: (request, env) => routePartykitRequest(request, { Chat: env.Chat }) }`
+
+/** The hook takes each token for a user id. */
+const workerWithHook = (expiresAt: string) => `import { edge } from './dist/edge/index.js'
+export * from './dist/edge/objects.js'
+export default edge({ authorize: ({ token }) => ({ userId: token, expiresAt: ${expiresAt} }) })`
+
+async function buildServer({ server }: Setup): Promise<EdgeBuild> {
+  const packaged = packagedBuild()
+  if (server === undefined || server === 'tokens') {
+    return packaged
+  }
+
+  const config = JSON.parse(readFileSync(join(dist, 'edge', 'wrangler.json'), 'utf8'))
+  if (server === 'partyserver') {
+    config.durable_objects = { bindings: [{ name: 'Chat', class_name: 'Chat' }] }
+  }
+
+  const contents = {
+    partyserver: PARTYSERVER,
+    hook: workerWithHook('undefined'),
+    'hook-with-expiry': workerWithHook('new Date(Date.now() + 600_000)'),
+  }[server]
+  const stdin = { contents, resolveDir: root }
+  const { outputFiles } = await build({ ...workerBundle, stdin, format: 'cjs', write: false })
+
+  return { ...packaged, config, edgeSource: outputFiles.map(({ text }) => text).join('') }
+}
