@@ -160,8 +160,11 @@ export class Gateway {
       return
     }
 
+    // The edge declines compression, but Miniflare would accept it, and so hide a browser's pings.
+    const { 'sec-websocket-extensions': _, ...ownHeaders } = incoming.headers
+
     const edgeSocket = connect({ port: this.#options.edgePort, host: '127.0.0.1', noDelay: true })
-    const headers = Object.entries({ ...incoming.headers, ...client.headers }).map(
+    const headers = Object.entries({ ...ownHeaders, ...client.headers }).map(
       ([name, value]) => `${name}: ${value}\r\n`,
     )
     edgeSocket.write(`${incoming.method} ${path} HTTP/1.1\r\n${headers.join('')}\r\n`)

@@ -57,7 +57,10 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
   await get(edge, 'write')
   await edge.resetMeters()
   await get(edge, 'write')
-  const { roundTrip } = await openSocket(edge)
+  const { socket, roundTrip } = await openSocket(edge)
+
+  // Given the chance, a browser would compress its pings, which could then not be counted.
+  expect(socket.extensions).toBe('')
 
   for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping']) {
     await roundTrip(text)
