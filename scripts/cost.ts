@@ -1,10 +1,11 @@
 // `npm run cost` meters real browsers against local edges, and writes the results into the docs.
 //
-// It takes about 33 minutes, most of them idle. The scenarios run side by side in real time, because
+// It takes about 33 minutes. The scenarios run side by side in real time, because
 // to a direct link a jump of the clock looks like a frozen peer, which would wake a sleeping room.
 //
 // - `npm run cost -- chat mail` measures only those scenarios, and leaves the docs alone.
-// - `--minutes 2` shortens the visits, which overstates the cost of arriving.
+// - `--minutes 2` shortens the visits, which overstates the cost of arriving. Such a run only
+//   prints its tables.
 // - `--resume` keeps the results that earlier runs have left in dist/cost, and measures the rest.
 
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -29,14 +30,18 @@ import { dist, root } from './paths.ts'
 
 const PAGES = ['README.md', 'docs/cost.md', 'docs/guides/documents.md']
 const SECTION = /<!-- cost (\w+) -->.*?<!-- end -->/gs
+/** A user is assumed to be active for two hours a day, in five visits. */
+const VISIT_MINUTES = 24
 /** Scenarios start this far apart, so that they do not slow each other's handshakes. */
 const STAGGER_MS = 5_000
 const PREPARATION_MS_MAX = 300_000
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  // A user is assumed to be active for two hours a day, in five visits of 24 minutes.
-  options: { minutes: { type: 'string', default: '24' }, resume: { type: 'boolean' } },
+  options: {
+    minutes: { type: 'string', default: `${VISIT_MINUTES}` },
+    resume: { type: 'boolean' },
+  },
 })
 const visitMinutes = Number(values.minutes)
 const visitMs = 60_000 * visitMinutes
@@ -87,6 +92,11 @@ async function measureSideBySide(names: readonly ScenarioName[]): Promise<void> 
 
 function publish(results: Results): void {
   const texts = sections(results, visitMinutes)
+  if (visitMinutes !== VISIT_MINUTES) {
+    print(Object.values(texts).join('\n\n'))
+    return
+  }
+
   const fill = (_: string, name: string) => {
     if (texts[name] === undefined) {
       throw new Error(`There is no section "${name}".`)

@@ -56,14 +56,20 @@ function table(titles: readonly string[], rows: readonly (readonly string[])[]):
 
 /** Returns the text for each `<!-- cost NAME -->` in the docs. */
 export function sections(results: Results, visitMinutes: number): Record<string, string> {
-  const { chat, partyserver, relayed, document, typist, mail } = results
+  const { chat, partyserver, relayed, document, typist, mail, dht } = results
   const withUnit = (...units: Result['unit'][]) =>
     Object.values(results).filter(({ unit }) => units.includes(unit))
 
   return {
     summary: summary([chat, partyserver, relayed, document, mail]),
     date: `Measured on ${new Date().toISOString().slice(0, 10)}, with visits of ${visitMinutes} minutes.`,
-    users: dailyUsers(withUnit('user-hour')),
+    users: dailyUsers(withUnit('user-hour'), [
+      document,
+      typist,
+      mail,
+      results['mail-offline'],
+      dht,
+    ]),
     meters: meterTable(withUnit('user-hour', 'user', 'hour', 'day')),
     tabs: idleTabs(withUnit('tab-day')),
     class: `At one address, the budget lasts about ${typingTime(results.class, 1, 1)} for one typist, but ${typingTime(results.class, CLASS_SIZE, 1)} for a class of ${CLASS_SIZE} who each write their own document.`,
@@ -116,11 +122,14 @@ function summary(results: readonly Result[]): string {
   return table(['App', USERS_TITLE, EACH_MESSAGE.title, PRICE_TITLE], rows)
 }
 
-function dailyUsers(results: readonly Result[]): string {
+/** Only the `storing` scenarios stop when the budget is used up. */
+function dailyUsers(results: readonly Result[], storing: readonly Result[]): string {
+  const usersInBudget = ({ units, chargedRows }: Result) =>
+    (NETWORK_BUDGET.rows * units) / chargedRows / HOURS_PER_USER
   const rows = results.map((result) => [
     result.title,
     ...COUNTINGS.map((counting) => usersInFreePlan(result, counting)),
-    formatCount((NETWORK_BUDGET.rows * result.units) / result.chargedRows / HOURS_PER_USER),
+    formatCount(storing.includes(result) ? usersInBudget(result) : Infinity),
     monthlyPrice(result),
   ])
   const limits = [USERS_TITLE, EACH_MESSAGE.title, EACH_PING.title, 'In the default budget']

@@ -24,8 +24,10 @@ const WIND_DOWN_MS = 600_000
 /** An idle tab is watched for half an hour, into which the periods of the usual chores divide. */
 export const IDLE_WATCH_PER_VISIT = 30 / 24
 /** We measure this many pupils of a class, since each costs the same. */
-const PUPILS = 5
+const PUPILS = 3
 const BUDGET_POLL_MS = 10_000
+/** Enough for most of the DHT's shards to have created their tables. */
+const EARLIER_PUBLICATIONS = 30
 
 export interface Measurement {
   readonly meters: Meters
@@ -202,7 +204,12 @@ async function topic(deployment: Deployment): Promise<Measurement> {
 
 async function dht(deployment: Deployment): Promise<Measurement> {
   const publish = (tab: Tab<'dht'>) => tab.evaluate((page) => page.publish())
-  await publish(await deployment.open('dht', 'user-0'))
+  const earlier = await deployment.open('dht', 'someone-else')
+  for (let count = 0; count < EARLIER_PUBLICATIONS; count++) {
+    await publish(earlier)
+    await sleep(1_000)
+  }
+
   await deployment.leave()
 
   return measureVisit(deployment, 'dht', 2, async (tabs) => {
@@ -318,7 +325,12 @@ async function openTabs(deployment: Deployment, app: IdleApp, users: number): Pr
   const tabs = await arrive(deployment, app, users)
   await sleep(SETTLE_MS - REST_MS)
 
-  return measure(deployment, (users * watchMs) / DAY_MS, () => stayIdle(tabs, watchMs))
+  const units = (users * watchMs) / DAY_MS
+  const measurement = await measure(deployment, units, () => stayIdle(tabs, watchMs))
+  const { pings, socketMessages } = measurement.meters
+  check(pings + socketMessages > 0, 'the meters have seen no sign of the tabs')
+
+  return measurement
 }
 
 async function dashboard(deployment: Deployment): Promise<Measurement> {
