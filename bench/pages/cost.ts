@@ -82,8 +82,8 @@ const APPS = {
     const received: unknown[] = []
     channel.on('message', (message) => void received.push(message))
 
-    const status = () => waypost.status().report.mail as MailStatus | undefined
-    const isOnline = () => status()?.state === 'open'
+    const report = () => waypost.status().report as { mail?: MailStatus }
+    const isOnline = () => report().mail?.state === 'open'
     while (!isOnline()) {
       await sleep(100)
     }

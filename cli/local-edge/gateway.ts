@@ -160,7 +160,8 @@ export class Gateway {
       return
     }
 
-    // The edge declines compression, but Miniflare would accept it, and so hide a browser's pings.
+    // The edge declines compression, but Miniflare's router for assets would accept it. We could
+    // then not recognize a browser's pings.
     const { 'sec-websocket-extensions': _, ...ownHeaders } = incoming.headers
 
     const edgeSocket = connect({ port: this.#options.edgePort, host: '127.0.0.1', noDelay: true })

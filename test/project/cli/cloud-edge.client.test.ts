@@ -12,10 +12,13 @@ import { waitOutMidnight } from '../../support/time/midnight.ts'
 const FIXTURE = 'test/project/cli/cloud-fixture.edge.ts'
 const DAY_MS = 86_400_000
 
-async function startFixture(options: EdgeOptions = {}): Promise<TestEdge> {
+async function startFixture(
+  options: EdgeOptions = {},
+  assets: { assetsFolder?: string } = {},
+): Promise<TestEdge> {
   const durable_objects = { bindings: [{ name: 'NOTES', class_name: 'Notes' }] }
   const build = await buildFromSource(FIXTURE, { ...sourceConfig(), durable_objects }, FIXTURE)
-  return startEdge({ cloud: true, build, ...options })
+  return startEdge({ cloud: true, build: { ...build, ...assets }, ...options })
 }
 
 const get = async (edge: TestEdge, path: string) => (await fetch(`${edge.url}/${path}`)).text()
@@ -53,13 +56,13 @@ it('assigns addresses to clients, and spreads their requests over short-lived is
 })
 
 it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', async () => {
-  await using edge = await startFixture()
+  await using edge = await startFixture({}, { assetsFolder: import.meta.dirname })
   await get(edge, 'write')
   await edge.resetMeters()
   await get(edge, 'write')
   const { socket, roundTrip } = await openSocket(edge)
 
-  // Given the chance, a browser would compress its pings, which could then not be counted.
+  // With assets, Miniflare would let a browser compress its pings, which we could not count.
   expect(socket.extensions).toBe('')
 
   for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping']) {
