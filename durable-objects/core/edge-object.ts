@@ -1,5 +1,6 @@
-// `EdgeObject` is the base class of all the edge's Durable Objects. When an object starts, it lets
-// each enabled feature (an optional part of the edge, such as backups) attach a part to it.
+// `EdgeObject` is the base class of the edge's Durable Objects, except for rooms. When an object
+// starts, it lets each enabled feature (an optional part of the edge, such as backups) attach a part
+// to it.
 
 import { DurableObject } from 'cloudflare:workers'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
@@ -29,23 +30,31 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     return this.#parts.get(feature)?.onWorkerRequest?.(query)
   }
 
-  /**
-   * Calls one of this object's methods by name, and measures how long it takes. In a traced
-   * request, the Worker makes its RPC calls through this method, and turns the times into a span.
-   */
-  async timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
-    const beganAtMs = Date.now()
-    const implementation: unknown = Reflect.get(this, method)
-    if (typeof implementation !== 'function') {
-      throw new TypeError(`this object has no method ${method}`)
-    }
-
-    const answer: unknown = await implementation.apply(this, [...args])
-    return { answer, beganAtMs, endedAtMs: Date.now() }
+  timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
+    return timeCall(this, method, args)
   }
 }
 
-interface TimedAnswer {
+/**
+ * Calls one of an object's methods by name, and measures how long it takes. In a traced request,
+ * the Worker makes its RPC calls through the object's `timed`, and turns the times into a span.
+ */
+export async function timeCall(
+  object: object,
+  method: string,
+  args: readonly unknown[],
+): Promise<TimedAnswer> {
+  const beganAtMs = Date.now()
+  const implementation: unknown = Reflect.get(object, method)
+  if (typeof implementation !== 'function') {
+    throw new TypeError(`this object has no method ${method}`)
+  }
+
+  const answer: unknown = await implementation.apply(object, [...args])
+  return { answer, beganAtMs, endedAtMs: Date.now() }
+}
+
+export interface TimedAnswer {
   readonly answer: unknown
   readonly beganAtMs: number
   readonly endedAtMs: number

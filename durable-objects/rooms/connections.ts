@@ -3,8 +3,7 @@
 // removes them as the machine instructs.
 //
 // Hibernation erases the object's memory, so we save each member's record in its socket's
-// attachment, with a text note for monitoring. After waking, `sockets` calls `#restore` for a
-// socket when its connection is first needed.
+// attachment, with a text note for monitoring. A room that wakes restores all of them at once.
 
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -29,9 +28,9 @@ import {
 import { REGION_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
 import { logFailure } from '../core/log-failure.ts'
 import { LeasedSockets } from '../core/sockets/leased-sockets.ts'
-import type { Tags } from '../core/sockets/socket-store.ts'
+import type { SocketStore, Tags } from '../core/sockets/socket-store.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
-import type { Upgrade } from '../core/sockets/upgrade.ts'
+import type { SocketRequest } from '../core/sockets/upgrade.ts'
 import { MemberRows } from './member-rows.ts'
 import { MemberOutbox } from './outbox.ts'
 
@@ -65,6 +64,7 @@ export class Connections implements MemberDirectory {
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings & ServiceEnv,
+    store: SocketStore,
     callbacks: ConnectionCallbacks,
   ) {
     this.#ctx = ctx
@@ -76,8 +76,10 @@ export class Connections implements MemberDirectory {
       binding: 'ROOMS',
       version: RECORD_VERSION,
       restore: (attachment, socket) => this.#restore(attachment, socket),
+      store,
       ...callbacks,
     })
+    this.sockets.restoreAll()
   }
 
   get bySocket(): ReadonlyMap<WebSocket, Connection> {
@@ -103,7 +105,7 @@ export class Connections implements MemberDirectory {
 
   /** Returns the member at this address. */
   at(address: number): Member | undefined {
-    const member = this.#findBySlot(addressSlot(address))?.member
+    const member = this.#bySlot.get(addressSlot(address))?.member
     return member?.address === address ? member : undefined
   }
 
@@ -119,8 +121,6 @@ export class Connections implements MemberDirectory {
   }
 
   isSlotTaken(slot: number): boolean {
-    // After waking, `#bySlot` is complete only once every socket has been restored.
-    this.sockets.restoreAll()
     return this.#bySlot.has(slot)
   }
 
@@ -196,22 +196,25 @@ export class Connections implements MemberDirectory {
 
   // ---- adding, saving and removing members
 
-  /** Accepts the member's socket, and closes the member's previous socket if there is one. */
-  add(member: Member, upgrade: Upgrade): Connection {
+  createTags(request: SocketRequest, { peer, session }: Endpoint): Tags {
+    return this.sockets.createTags(request, {
+      peer: toBase64url(peer),
+      region: request.headers.get(REGION_HEADER) || undefined,
+      leaseId: toBase64url(session),
+    })
+  }
+
+  /** Gives a new socket to the member, and closes the member's previous socket if there is one. */
+  add(member: Member, socket: WebSocket, lease: Lease | undefined): Connection {
     const previous = this.findReplacedBy(member)
     if (previous !== undefined) {
       this.remove(previous, 'superseded')
     }
 
-    const connection = this.#createConnection(member, upgrade.socket)
-    const tags = {
-      slot: addressSlot(member.address),
-      peer: toBase64url(member.peer),
-      region: upgrade.headers.get(REGION_HEADER) || undefined,
-      leaseId: toBase64url(member.session),
-    }
+    const connection = this.#createConnection(member, socket)
+    this.sockets.track(socket, connection, [packMember(member)])
+    this.sockets.beginLease(socket, lease)
 
-    this.sockets.add(upgrade, connection, tags, [packMember(member)])
     return connection
   }
 
@@ -253,18 +256,6 @@ export class Connections implements MemberDirectory {
     }
 
     return this.#createConnection(member, socket)
-  }
-
-  /** Finds the connection in a slot. After hibernation, only that one socket is restored. */
-  #findBySlot(slot: number): Connection | undefined {
-    const connection = this.#bySlot.get(slot)
-    if (connection !== undefined || this.sockets.isRestored) {
-      return connection
-    }
-
-    // This searches the sockets' tags, and restores the socket that matches.
-    const [socket] = this.sockets.find('slot', slot)
-    return socket && this.sockets.getState(socket)
   }
 
   #createConnection(member: Member, socket: WebSocket): Connection {

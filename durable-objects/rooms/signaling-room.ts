@@ -3,7 +3,7 @@
 // members without a socket are kept in storage.
 //
 // The machine (protocol/rooms/server/README.md) knows only members. connections.ts pairs each
-// member with its socket.
+// member with its socket, and partyserver holds the sockets (room-server.ts).
 
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -29,15 +29,17 @@ import { RoomMachine } from '../../protocol/rooms/server/machine.ts'
 import type { Endpoint, Member } from '../../protocol/rooms/server/member.ts'
 import { lastActivityMs } from '../../protocol/rooms/server/roster.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
-import { EdgeObject } from '../core/edge-object.ts'
+import { EdgeObject, type TimedAnswer, timeCall } from '../core/edge-object.ts'
 import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
 import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
-import { SocketObject } from '../core/sockets/socket-object.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
-import { BAD_REQUEST, BUSY, type Upgrade } from '../core/sockets/upgrade.ts'
+import { BAD_REQUEST, BUSY, SocketRequest } from '../core/sockets/upgrade.ts'
+import { closeWith } from '../core/sockets/websocket.ts'
+import { tracedFetch } from '../core/tracing.ts'
 import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
 import { FrameBatcher } from './frame-batcher.ts'
+import { RoomServer } from './room-server.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 
@@ -46,8 +48,7 @@ const readConfig = memoized(Object.keys(ROOM_SETTINGS) as (keyof RoomSettings)[]
 /** What is listed for a member if the edge has no access control, and so knows no users. */
 const NO_USER_JSON = '{}'
 
-export class SignalingRoom extends SocketObject<Settings> {
-  protected readonly className = 'SignalingRoom'
+export class SignalingRoom extends RoomServer<Settings> {
   protected readonly sockets: LeasedSockets<Connection>
   readonly #connections: Connections
   #machine: RoomMachine
@@ -56,9 +57,9 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** By the name of their feature. */
   readonly #observers = new Map<string, RoomObserver>()
 
-  constructor(ctx: DurableObjectState, env: Settings) {
+  constructor(ctx: DurableObjectState, env: Settings & Cloudflare.Env) {
     super(ctx, env)
-    this.#connections = new Connections(ctx, env, {
+    this.#connections = new Connections(ctx, env, this.socketStore, {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease, previous) =>
@@ -92,21 +93,43 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   // ---- socket events ----------------------------------------------------------------------------
 
+  /** Only the Worker calls this, after it has admitted the client. */
+  override async fetch(request: Request): Promise<Response> {
+    return tracedFetch(this.ctx, this.env, 'SignalingRoom', request, () =>
+      this.#join(new SocketRequest(request)),
+    )
+  }
+
   /**
-   * Checks a new socket, and returns a refusal if it fails. Otherwise the join goes to the machine,
-   * which either accepts the socket or refuses it through `upgrade`.
+   * Checks a client before its socket is accepted, so that one address cannot fill the object with
+   * refused sockets which it never closes. The machine then has the last word.
    */
-  protected accept(upgrade: Upgrade): Refusal | undefined {
-    const { headers, lease } = upgrade
-    const join = parseJoinHeader(headers)
+  async #join(request: SocketRequest): Promise<Response> {
+    this.sockets.closeExpired()
+
+    const join = parseJoinHeader(request.headers)
     if (join === undefined) {
-      return BAD_REQUEST
+      return this.#refuse(request, BAD_REQUEST)
     }
 
+    const ban = await this.sockets.bans.guards.checkPeer(join.peer)
+    const refusal = ban ?? this.#checkJoin(join, request)
+    if (refusal !== undefined) {
+      return this.#refuse(request, refusal)
+    }
+
+    const { server, client } = await this.acceptSocket(this.#connections.createTags(request, join))
+    const source = this.#getIpAllowance(request)
+    this.#dispatchJoin({ kind: 'join', join, source }, server, request)
+
+    return request.respondWith(client)
+  }
+
+  #checkJoin(join: JoinFrame, { caller, lease }: SocketRequest): Refusal | undefined {
     // A client that was admitted under other settings closes all sockets. The room then also has to
     // forget the members that had none.
     const { fingerprint } = this.sockets
-    const isAdmitted = this.sockets.tryAdmit(upgrade.caller)
+    const isAdmitted = this.sockets.tryAdmit(caller)
     if (this.sockets.fingerprint !== fingerprint) {
       this.#machine = this.#createMachine()
     }
@@ -122,12 +145,11 @@ export class SignalingRoom extends SocketObject<Settings> {
       }
     }
 
-    this.#dispatchJoin({ kind: 'join', join, source: this.#getIpAllowance(upgrade) }, upgrade)
     return undefined
   }
 
   /** Returns how many more sockets the client's IP address may open, if that is limited. */
-  #getIpAllowance({ caller }: Upgrade): IpAllowance | undefined {
+  #getIpAllowance({ caller }: SocketRequest): IpAllowance | undefined {
     const ipHash = caller.address
     const limit = getSocketsPerAddressMax(this.env)
     const isLimitDisabled = limit === 0
@@ -138,11 +160,12 @@ export class SignalingRoom extends SocketObject<Settings> {
     return { hash: ipHash, remainingMembers: limit - this.sockets.find('address', ipHash).length }
   }
 
-  protected override onRefused({ code }: Refusal): void {
-    this.#notifyObservers([{ kind: 'refuseJoin', code }], Date.now())
+  #refuse(request: SocketRequest, refusal: Refusal): Response {
+    this.#notifyObservers([{ kind: 'refuseJoin', code: refusal.code }], Date.now())
+    return request.refuse(refusal)
   }
 
-  override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
+  override onMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
 
     const connection = this.sockets.getState(socket)
@@ -157,6 +180,11 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#dispatch({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
   }
 
+  override onClose(socket: WebSocket, code: number, reason: string): void {
+    this.sockets.closeExpired()
+    this.sockets.handleClose(socket, code, reason)
+  }
+
   /** A closure has a `refusal` if the room ended the socket, and none if the client did. */
   #beforeClose({ member }: Connection, closure: Closure): void {
     if (closure.refusal === undefined) {
@@ -167,7 +195,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  override async alarm(): Promise<void> {
+  override async onAlarm(): Promise<void> {
     this.sockets.closeExpired()
     this.#dispatch({ kind: 'alarm' })
 
@@ -175,6 +203,24 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   // ---- calls from the Worker --------------------------------------------------------------------
+
+  // These four are the same as in the other objects that hold sockets (socket-object.ts).
+
+  async renewLease(id: string, lease: Lease): Promise<boolean> {
+    return (await this.sockets.renew(id, lease)) !== 'revoked'
+  }
+
+  hasSocketsOf(userId: string): boolean {
+    return this.sockets.hasSocketsOf(userId)
+  }
+
+  recheckSockets(user: RevokedUser): boolean {
+    return this.sockets.recheckSockets(user)
+  }
+
+  timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
+    return timeCall(this, method, args)
+  }
 
   /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
   revoke(endpoint: Endpoint): void {
@@ -217,12 +263,12 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** The machine answers a join with `accept` or `refuseJoin`, which apply to the new socket. */
-  #dispatchJoin(input: RoomInput, upgrade: Upgrade): void {
+  #dispatchJoin(input: RoomInput, socket: WebSocket, request: SocketRequest): void {
     this.#run(input, (effect, nowMs) => {
       if (effect.kind === 'accept') {
-        this.#addMember(effect.member, upgrade)
+        this.#addMember(effect.member, socket, request)
       } else if (effect.kind === 'refuseJoin') {
-        upgrade.refuse({ code: effect.code, retryAfterMs: 0 })
+        closeWith(socket, effect.code)
       } else {
         this.#perform(effect, nowMs)
       }
@@ -319,7 +365,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  #addMember(member: Member, upgrade: Upgrade): void {
+  #addMember(member: Member, socket: WebSocket, { headers, lease }: SocketRequest): void {
     // A member that resumes may still have its previous socket, which `add` is about to close. We
     // first send the frames that were queued for that socket.
     const previous = this.#connections.findReplacedBy(member)
@@ -327,16 +373,16 @@ export class SignalingRoom extends SocketObject<Settings> {
       this.#batcher.flushBeforeClose(previous)
     }
 
-    const connection = this.#connections.add(member, upgrade)
+    const connection = this.#connections.add(member, socket, lease)
 
     // If the Worker has issued a pass during the upgrade, we hand it on to the client.
-    const pass = upgrade.headers.get(NEW_PASS_HEADER)
+    const pass = headers.get(NEW_PASS_HEADER)
     if (pass !== null) {
       this.#batcher.send(connection, encode({ kind: 'pass', pass }))
     }
 
-    if (upgrade.lease !== undefined) {
-      this.#announceJoiner(connection, upgrade.lease)
+    if (lease !== undefined) {
+      this.#announceJoiner(connection, lease)
     }
   }
 

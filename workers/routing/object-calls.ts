@@ -120,7 +120,7 @@ interface Reply {
 
 type Method = (...args: readonly unknown[]) => Promise<unknown>
 
-/** Every object inherits `timed` from `EdgeObject`. It calls a method and reports its timing. */
+/** Every object has `timed`, which calls a method and reports its timing. */
 type TimedStub = Stub<EdgeObject<unknown>>
 
 /** Makes one call to an object, unless its circuit breaker is open, and records the outcome. */

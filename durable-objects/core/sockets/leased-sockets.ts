@@ -16,9 +16,9 @@ import {
 import { type Lease, renewalMarginMs } from '../../../protocol/core/access/lease.ts'
 import { RENEW_LEASE_PREFIX } from '../../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
-import { PlatformStore, type Tags } from './socket-store.ts'
+import { PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
-import type { Upgrade } from './upgrade.ts'
+import type { SocketRequest, Upgrade } from './upgrade.ts'
 import { answerKeepAlives, sendTo } from './websocket.ts'
 
 export interface ActiveLease extends Lease {
@@ -27,7 +27,7 @@ export interface ActiveLease extends Lease {
   readonly isInDoubt?: boolean
 }
 
-export interface LeaseOptions<State> extends Omit<SocketOptions<State>, 'store'> {
+export interface LeaseOptions<State> extends SocketOptions<State> {
   /** The binding of the object's class, through which a revocation reaches it. */
   readonly binding: string
   /** Called after each renewal of the socket's lease. */
@@ -68,7 +68,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   #nextExpiryMs = 0
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: LeaseOptions<State>) {
-    const store = new LeaseStore(ctx)
+    const store = new LeaseStore(options.store ?? new PlatformStore(ctx))
     super(ctx, env, { ...options, store })
 
     this.#options = options
@@ -84,22 +84,23 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   // ---- new sockets
 
-  /** Accepts the socket at once, and checks in the background that its grant is not revoked. */
+  override createTags(request: SocketRequest, extraTags: Tags): Tags {
+    const leaseId = request.lease && (extraTags.leaseId ?? crypto.randomUUID())
+    return super.createTags(request, { ...extraTags, leaseId })
+  }
+
   override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
-    const { socket } = upgrade
-    if (upgrade.lease === undefined) {
-      this.#store.setFirstLease(socket, undefined)
-      super.add(upgrade, state, { ...tags, leaseId: undefined }, attachment)
+    super.add(upgrade, state, tags, attachment)
+    this.beginLease(upgrade.socket, upgrade.lease)
+  }
+
+  /** Admits a new socket at once, and checks in the background that its grant is not revoked. */
+  beginLease(socket: WebSocket, lease: Lease | undefined): void {
+    if (lease === undefined) {
       return
     }
 
-    const lease = startLease(upgrade.lease)
-    const leaseId = tags.leaseId ?? crypto.randomUUID()
-
-    this.#store.setFirstLease(socket, lease)
-    super.add(upgrade, state, { ...tags, leaseId }, attachment)
-    this.#watchExpiry(lease)
-    this.#sendRenewalTime(socket, lease)
+    this.#replaceLease(socket, startLease(lease))
 
     if (lease.grant !== undefined) {
       this.#pendingChecks.set(socket, this.#checkGrant(socket, lease.peer, lease.grant))
@@ -196,7 +197,7 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     this.#nextExpiryMs = Infinity
 
-    // Either all sockets have leases or none has. Looking at one first saves a large room without
+    // Either all sockets have leases or none has. Looking at one first saves a large topic without
     // access control from loading all of them after hibernation.
     const anySocket = this.findAny()
     if (anySocket === undefined || this.leaseOf(anySocket) === undefined) {
@@ -299,9 +300,30 @@ type StoredPair = [attachment: unknown, lease: ActiveLease | undefined]
  * Keeps each socket's lease beside the object's own attachment. The lease thus survives hibernation
  * without a write to storage, and the object never sees it there.
  */
-class LeaseStore extends PlatformStore {
+class LeaseStore implements SocketStore {
+  readonly #store: SocketStore
   /** An entry of undefined means that the socket is known to have no lease. */
   readonly #leases = new WeakMap<WebSocket, ActiveLease | undefined>()
+
+  constructor(store: SocketStore) {
+    this.#store = store
+  }
+
+  list(): WebSocket[] {
+    return this.#store.list()
+  }
+
+  listTagged(name: string, value: string | number): WebSocket[] {
+    return this.#store.listTagged(name, value)
+  }
+
+  readTags(socket: WebSocket): Tags {
+    return this.#store.readTags(socket)
+  }
+
+  clearAttachment(socket: WebSocket): void {
+    this.#store.clearAttachment(socket)
+  }
 
   leaseOf(socket: WebSocket): ActiveLease | undefined {
     if (!this.#leases.has(socket)) {
@@ -311,25 +333,20 @@ class LeaseStore extends PlatformStore {
     return this.#leases.get(socket)
   }
 
-  /** Sets the lease of a new socket, which is stored together with its first attachment. */
-  setFirstLease(socket: WebSocket, lease: ActiveLease | undefined): void {
-    this.#leases.set(socket, lease)
-  }
-
   replaceLease(socket: WebSocket, lease: ActiveLease): void {
     const attachment = this.readAttachment(socket)
     this.#leases.set(socket, lease)
-    socket.serializeAttachment([attachment, lease] satisfies StoredPair)
+    this.writeAttachment(socket, attachment)
   }
 
-  override writeAttachment(socket: WebSocket, attachment: unknown): void {
-    socket.serializeAttachment([attachment, this.leaseOf(socket)] satisfies StoredPair)
+  writeAttachment(socket: WebSocket, attachment: unknown): void {
+    this.#store.writeAttachment(socket, [attachment, this.leaseOf(socket)] satisfies StoredPair)
   }
 
   /** Reads what is stored with the socket, remembers the lease, and returns the attachment. */
-  override readAttachment(socket: WebSocket): unknown {
+  readAttachment(socket: WebSocket): unknown {
     // A removed socket has null, and a socket from an earlier deployment may have any format.
-    const stored: unknown = socket.deserializeAttachment()
+    const stored = this.#store.readAttachment(socket)
     if (!Array.isArray(stored)) {
       return stored
     }

@@ -1,6 +1,7 @@
-// The base class of the Durable Objects that clients connect to. It handles WebSocket upgrades, and
-// passes close events and the Worker's access checks on to the object's `Sockets`. A subclass
-// provides `sockets`, decides in `accept` whether to take a new socket, and handles messages.
+// The base class of the Durable Objects that clients connect to, except for rooms, which are built
+// on partyserver. It handles WebSocket upgrades, and passes close events and the Worker's access
+// checks on to the object's `Sockets`. A subclass provides `sockets`, decides in `accept` whether to
+// take a new socket, and handles messages.
 
 import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
 import type { Lease } from '../../../protocol/core/access/lease.ts'
@@ -40,9 +41,6 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
   protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
 
-  /** Called when a new socket is refused for any reason. */
-  protected onRefused(_refusal: Refusal): void {}
-
   /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
   override fetch(request: Request): Response | Promise<Response> {
     return tracedFetch(this.ctx, this.env, this.className, request, () =>
@@ -77,12 +75,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
       return result
     }
 
-    if (result !== undefined) {
-      this.onRefused(result)
-      upgrade.refuse(result)
-    }
-
-    return upgrade.response()
+    return result === undefined ? upgrade.response() : upgrade.refuse(result)
   }
 
   override webSocketClose(socket: WebSocket, code: number, reason: string): void {

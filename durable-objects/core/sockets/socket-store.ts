@@ -12,9 +12,12 @@ export interface Tags extends Omit<SocketCaller, 'grant'> {
 }
 
 export interface SocketStore {
-  /** Lists all sockets, including those that we have closed but whose clients have not answered. */
+  /** Lists the open sockets. It may include some that are closing. */
   list(): WebSocket[]
-  /** Like `list`, but only the sockets whose tag `name` has this value. */
+  /**
+   * Lists the sockets whose tag `name` has this value, including those that we have closed but
+   * whose clients have not answered.
+   */
   listTagged(name: string, value: string | number): WebSocket[]
   readTags(socket: WebSocket): Tags
   /** Returns null if the socket has no attachment. */
@@ -66,7 +69,9 @@ export function encodeTags(tags: Tags): string[] {
 
 function decodeTags(encoded: readonly string[]): Tags {
   const tags: Record<string, string | number> = {}
-  for (const tag of encoded) {
+
+  // partyserver adds a connection's id, which has no colon.
+  for (const tag of encoded.filter((each) => each.includes(':'))) {
     const colon = tag.indexOf(':')
     const name = tag.slice(0, colon)
     const value = tag.slice(colon + 1)

@@ -7,7 +7,7 @@
 // sending on it are discarded.
 //
 // After waking, each socket's state is restored when it is first looked up, so that waking a large
-// room for one frame stays cheap. That lookup may find that a deployment has made the sockets
+// topic for one event stays cheap. That lookup may find that a deployment has made the sockets
 // stale. All of them are then dropped before the object has seen any, and the object and its
 // clients recover as they would from a crash.
 
@@ -26,7 +26,7 @@ import { PeerGuards } from '../peer-guards.ts'
 import type { TraceSettings } from '../tracing.ts'
 import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { UnreadBytes } from './unread-bytes.ts'
-import type { Upgrade } from './upgrade.ts'
+import type { SocketRequest, Upgrade } from './upgrade.ts'
 import { answerClose, closeWith, sendTo } from './websocket.ts'
 
 export interface SocketSettings extends SocketLimitSettings, TraceSettings {}
@@ -141,7 +141,8 @@ export class Sockets<State> {
 
   /** Returns one of the open sockets, without restoring the rest. */
   findAny(): WebSocket | undefined {
-    return this.#store.list().find((socket) => this.isOpen(socket))
+    const [restored] = this.#open.keys()
+    return restored ?? this.#store.list().find((socket) => this.isOpen(socket))
   }
 
   tagsOf(socket: WebSocket): Tags {
@@ -213,8 +214,13 @@ export class Sockets<State> {
 
   /** Accepts a socket. The platform allows ten tags, and `extraTags` may use three of them. */
   add(upgrade: Upgrade, state: State, extraTags: Tags = {}, attachment: unknown = state): void {
-    const { address, peer, payer, untilMs } = upgrade.caller
-    const tags = {
+    this.#ctx.acceptWebSocket(upgrade.socket, encodeTags(this.createTags(upgrade, extraTags)))
+    this.track(upgrade.socket, state, attachment)
+  }
+
+  createTags({ caller }: SocketRequest, extraTags: Tags): Tags {
+    const { address, peer, payer, untilMs } = caller
+    return {
       address,
       peer,
       payer,
@@ -224,9 +230,6 @@ export class Sockets<State> {
       openedAtMs: Date.now(),
       ...extraTags,
     }
-
-    this.#ctx.acceptWebSocket(upgrade.socket, encodeTags(tags))
-    this.track(upgrade.socket, state, attachment)
   }
 
   /** Like `add`, for a socket that has already been accepted. */
@@ -425,11 +428,6 @@ export class Sockets<State> {
     }
 
     this.#hasRestoredAll = true
-  }
-
-  /** True once `restoreAll` has run. */
-  get isRestored(): boolean {
-    return this.#hasRestoredAll
   }
 
   /** True if stale sockets have been dropped since the object woke. */

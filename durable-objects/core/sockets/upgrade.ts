@@ -9,21 +9,14 @@ import { closeWith } from './websocket.ts'
 export const BAD_REQUEST: Refusal = { code: 'bad-request', retryAfterMs: 0 }
 export const BUSY: Refusal = { code: 'edge-busy', retryAfterMs: 0 }
 
-/**
- * An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse.
- */
-export class Upgrade {
-  readonly socket: WebSocket
+/** What the Worker has told us about a client that it has admitted. */
+export class SocketRequest {
   readonly headers: Headers
   readonly caller: SocketCaller
   /** What the client may do, and for how long. Undefined if the edge has no access control. */
   readonly lease: Lease | undefined
-  readonly #client: WebSocket
 
   constructor({ headers, url }: Request) {
-    const { 0: client, 1: server } = new WebSocketPair()
-    this.#client = client
-    this.socket = server
     this.headers = headers
     this.caller = getSocketCaller(url)
     this.lease = parseLease(headers.get(LEASE_HEADER))
@@ -38,17 +31,30 @@ export class Upgrade {
    * Returns the upgrade response. Compression cannot be declined in this response, so a flag in
    * wrangler.toml disables it.
    */
-  response(): Response {
+  respondWith(client: WebSocket): Response {
     const headers = this.isWaypost ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL } : {}
-    return new Response(null, { status: 101, webSocket: this.#client, headers })
+    return new Response(null, { status: 101, webSocket: client, headers })
   }
 
   /**
-   * Accepts the socket only to close it, because browsers cannot read the body of a refused
+   * Responds with a socket only to close it, because browsers cannot read the body of a refused
    * upgrade.
    */
-  refuse({ code, retryAfterMs, detail }: Refusal): void {
-    this.socket.accept()
-    closeWith(this.socket, code, retryAfterMs, detail)
+  refuse({ code, retryAfterMs, detail }: Refusal): Response {
+    const { 0: client, 1: server } = new WebSocketPair()
+    server.accept()
+    closeWith(server, code, retryAfterMs, detail)
+
+    return this.respondWith(client)
+  }
+}
+
+/** A request together with a new socket, which the object has yet to accept. */
+export class Upgrade extends SocketRequest {
+  readonly #pair = new WebSocketPair()
+  readonly socket = this.#pair[1]
+
+  response(): Response {
+    return this.respondWith(this.#pair[0])
   }
 }

@@ -51,7 +51,10 @@ const DASHBOARD_PACKAGES = [
 // follow them as well.
 const REACH: Readonly<Record<string, Reach>> = {
   protocol: { areas: [], packages: [] },
-  'durable-objects': { areas: ['protocol'], packages: ['cloudflare:', 'drizzle-orm'] },
+  'durable-objects': {
+    areas: ['protocol'],
+    packages: ['cloudflare:', 'drizzle-orm', 'partyserver'],
+  },
   // The Worker uses two IPFS libraries: `multiformats` for content addresses, and `ipns` for signed
   // names.
   workers: {

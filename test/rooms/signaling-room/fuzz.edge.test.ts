@@ -149,7 +149,7 @@ async function watched(room: string): Promise<Watch> {
   const watch: Watch = { thrown: [], handled: 0 }
   await runInDurableObject(roomObject(room), (object) => {
     const handlers = object as unknown as Record<string, (...args: unknown[]) => unknown>
-    for (const name of ['webSocketMessage', 'webSocketClose', 'webSocketError', 'fetch']) {
+    for (const name of ['onMessage', 'onClose', 'fetch']) {
       const handle = handlers[name]!.bind(object)
       handlers[name] = (...args) => {
         watch.handled++

@@ -5,6 +5,7 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'c
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
 import { SAVED_TAIL_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { allSettled, newPeer, RoomSocket, returningFrom } from '../../support/edge/socket.ts'
@@ -198,6 +199,20 @@ describe('hibernation', () => {
     const again = await RoomSocket.join(room, bob.peer, { secret: bob.secret, membership })
     expect(await again.next('welcome')).toMatchObject({ resumed: true, hasGap: false, address })
     expect((await again.next('logged')).payload).toEqual(payload)
+  })
+
+  it('does not hide a lost connection from the other members', async () => {
+    const [alice, bob] = [await RoomSocket.join('lost'), await RoomSocket.join('lost')]
+    await Promise.all([alice.welcomed(), bob.welcomed()])
+    await evictDurableObject(roomObject('lost'))
+
+    await runInDurableObject(roomObject('lost'), (room, ctx) => {
+      const [socket] = ctx.getWebSockets(`peer:${toBase64url(bob.peer)}`) as [WebSocket]
+      Object.defineProperty(socket, 'readyState', { value: WebSocket.CLOSED })
+      return room.webSocketError?.(socket, new Error('Network connection lost.'))
+    })
+
+    await alice.nextMember('reconnecting')
   })
 
   it('does not stop the room from answering pings', async () => {

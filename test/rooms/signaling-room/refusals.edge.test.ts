@@ -1,7 +1,8 @@
 // Tests every way in which a room refuses something, from the client's point of view. Each refusal
 // is a frame with the reason, and only fatal ones close the socket.
 
-import { describe, expect, it } from 'vitest'
+import { runInDurableObject } from 'cloudflare:test'
+import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NAME_LENGTH_MAX } from '../../../protocol/core/base/names.ts'
@@ -26,7 +27,7 @@ import {
   upgrade,
 } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
-import { deployedWith } from './rooms.edge.ts'
+import { deployedWith, roomObject } from './rooms.edge.ts'
 
 const hello = await createSubprotocols(createJoinFrame())
 /** A very low rate limit, which the tests exceed even on a slow machine. */
@@ -124,6 +125,22 @@ describe('refused upgrades', () => {
       await alice.nextMember('closed')
       await (await RoomSocket.join('full')).welcomed()
     })
+  })
+
+  it('an upgrade that fails inside partyserver is refused without a stack trace', async () => {
+    const log = vi.spyOn(console, 'error').mockImplementation(() => {})
+    const cause = new Error('a secret detail')
+    await runInDurableObject(roomObject('broken'), (_, ctx) => {
+      vi.spyOn(ctx, 'acceptWebSocket').mockImplementationOnce(() => {
+        throw cause
+      })
+    })
+
+    const refusal = await refusedFor(await RoomSocket.join('broken'))
+
+    expect(refusal).toEqual(fatal('internal'))
+    expect(log).toHaveBeenCalledWith(expect.any(String), cause)
+    await (await RoomSocket.join('broken')).welcomed()
   })
 
   it('an upgrade is refused if the room settings are invalid', async () => {

@@ -44,8 +44,8 @@ const PARTY_LIMITS: SocketLimits = {
 type Frame = ArrayBuffer | ArrayBufferView | string
 
 /**
- * The parts of `Server` that are used here. The edge does not import partyserver: the application
- * brings its own version.
+ * The parts of `Server` that are used here. The application brings its own version of partyserver,
+ * which may differ from the one in our rooms.
  */
 interface PartyObject extends SocketHolder {
   readonly ctx: DurableObjectState

@@ -101,6 +101,13 @@ function withSwappableState(path: string, sizes: KeySizes): string {
     })`
 }
 
+/**
+ * The global `WebSocket` is the pages' class, so partyserver is given the edge's. It only logs the
+ * errors of a room's handlers, but here they must fail the test.
+ */
+const PARTYSERVER_PRELUDE =
+  'const WebSocket = EdgeWebSocket, console = { error(_, cause) { throw cause } };'
+
 const simulated = (sizes: KeySizes): Plugin => ({
   name: 'simulated',
   setup({ onResolve, onLoad }) {
@@ -110,6 +117,9 @@ const simulated = (sizes: KeySizes): Plugin => ({
 
     onLoad({ filter: /./, namespace: 'replaced' }, ({ path }) => ({
       contents: REPLACED[Number(path)]?.[1] ?? '',
+    }))
+    onLoad({ filter: /partyserver.dist.index\.js$/ }, ({ path }) => ({
+      contents: PARTYSERVER_PRELUDE + readFileSync(path, 'utf8'),
     }))
     onLoad({ filter: /\.ts$/ }, ({ path }) =>
       path.includes('node_modules')

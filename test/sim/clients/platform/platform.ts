@@ -10,7 +10,7 @@ import { FakeHeaders, FakeRequest, FakeResponse } from './http.ts'
 import { FakeWebSocket, fakeFetch } from './network.ts'
 import { currentRealm, type Realm, type Timer } from './realm.ts'
 import { FakePeerConnection } from './webrtc.ts'
-import { FakeWebSocketPair } from './workerd.ts'
+import { FakeWebSocketPair, ServerSocket } from './workerd.ts'
 
 const realm = () => currentRealm() as Realm
 
@@ -242,6 +242,7 @@ export const PLATFORM = {
   Request: FakeRequest,
   Response: FakeResponse,
   WebSocket: FakeWebSocket,
+  EdgeWebSocket: ServerSocket,
   WebSocketPair: FakeWebSocketPair,
   WebSocketRequestResponsePair: class {},
   RTCPeerConnection: FakePeerConnection,

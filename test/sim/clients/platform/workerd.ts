@@ -31,15 +31,23 @@ interface ClientEnd {
 
 /** The edge's end of a WebSocket. */
 export class ServerSocket {
+  static readonly OPEN = 1
+  static readonly READY_STATE_OPEN = 1
+  static readonly CLOSING = 2
   readonly bufferedAmount = 0
   object: DurableObjectHost | undefined
-  tags: readonly string[] = []
+  /** partyserver gives its sockets a property named `tags`. */
+  acceptedTags: readonly string[] = []
   pingedAtMs: number | undefined
   #attachment: unknown = null
   #client: ClientEnd | undefined
   /** Messages sent before the upgrade response. */
   readonly #early: ((client: ClientEnd) => void)[] = []
   #isClosed = false
+
+  get readyState(): number {
+    return this.#isClosed ? ServerSocket.CLOSING : ServerSocket.OPEN
+  }
 
   accept(): void {}
 
@@ -203,6 +211,7 @@ class DurableObjectHost {
       storage: {
         kv: storage.kv,
         sql: storage.sql,
+        get: async (key: string) => storage.kv.get(key),
         transactionSync: (work: () => unknown) => storage.transactionSync(work),
         sync: async () => {},
         deleteAll: async () => storage.deleteAll(),
@@ -214,12 +223,14 @@ class DurableObjectHost {
       },
       acceptWebSocket: (socket: ServerSocket, tags: readonly string[] = []) => {
         socket.object = this
-        socket.tags = tags
+        socket.acceptedTags = tags
         this.sockets.add(socket)
       },
       getWebSockets: (tag?: string) =>
-        [...this.sockets].filter(({ tags }) => tag === undefined || tags.includes(tag)),
-      getTags: (socket: ServerSocket) => socket.tags,
+        [...this.sockets].filter(
+          (socket) => tag === undefined || socket.acceptedTags.includes(tag),
+        ),
+      getTags: (socket: ServerSocket) => socket.acceptedTags,
       setWebSocketAutoResponse: () => {},
       getWebSocketAutoResponseTimestamp: ({ pingedAtMs }: ServerSocket) =>
         pingedAtMs ? new Date(pingedAtMs) : null,

@@ -1,0 +1,101 @@
+// PartyKit's `Server`, adapted to a room that anyone may open. It accepts the room's sockets, keeps
+// their state across hibernation, and dispatches their events to `onMessage` and `onClose`.
+//
+// The workarounds here are for partyserver 0.5.10, and the tests of the signaling room check them.
+
+import { type Connection, type ConnectionContext, Server } from 'partyserver'
+import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
+import { encodeTags, PlatformStore, type Tags } from '../core/sockets/socket-store.ts'
+
+/** partyserver writes the object's name to this key, unless it finds it there already. */
+const NAME_KEY = '__ps_name'
+
+/**
+ * partyserver never sees a client's own URL. It would let the client choose its connection's id,
+ * and would store the URL with the socket and read it again for every message.
+ */
+const SOCKET_URL = 'http://room/'
+
+/** A socket that partyserver is accepting. */
+interface PendingSocket {
+  readonly tags: Tags
+  connection?: Connection
+}
+
+export class RoomServer<Settings> extends Server<Settings & Cloudflare.Env> {
+  static override options = { hibernate: true }
+  protected readonly socketStore: PlatformStore = new ConnectionStore(this.ctx, this)
+  readonly #pending = new WeakMap<Request, PendingSocket>()
+
+  constructor(ctx: DurableObjectState, env: Settings & Cloudflare.Env) {
+    super(ctx, env)
+
+    // Nothing would ever delete the name, so every room that was opened once would keep a database.
+    const { storage, id } = ctx
+    const get = storage.get.bind(storage)
+    Object.assign(storage, { get: async (key: string) => (key === NAME_KEY ? id.name : get(key)) })
+  }
+
+  /** Resolves to both ends of a new socket. The object receives no other event in the meantime. */
+  protected async acceptSocket(tags: Tags): Promise<{ server: WebSocket; client: WebSocket }> {
+    const request = new Request(SOCKET_URL, { headers: { Upgrade: 'websocket' } })
+    const pending: PendingSocket = { tags }
+    this.#pending.set(request, pending)
+
+    const { webSocket } = await super.fetch(request)
+
+    // After an error, partyserver responds with another socket, on which it has sent a stack trace.
+    if (pending.connection === undefined || webSocket === null) {
+      throw new Error('partyserver could not accept a socket, and has logged the cause')
+    }
+
+    return { server: pending.connection, client: webSocket }
+  }
+
+  override getConnectionTags(_connection: Connection, { request }: ConnectionContext): string[] {
+    return encodeTags(this.#getPending(request).tags)
+  }
+
+  override onConnect(connection: Connection, { request }: ConnectionContext): void {
+    this.#getPending(request).connection = connection
+  }
+
+  #getPending(request: Request): PendingSocket {
+    return this.#pending.get(request) as PendingSocket
+  }
+
+  /** partyserver ignores the error of a lost connection, but the other members must learn of it. */
+  override webSocketError(socket: WebSocket): Promise<void> {
+    return this.webSocketClose(socket, CLOSE_ABNORMAL, '', false)
+  }
+}
+
+/**
+ * Keeps each attachment as the state of a connection. `listTagged` still asks the platform, because
+ * partyserver hides the sockets that are closing, and those count against their address too.
+ */
+class ConnectionStore extends PlatformStore {
+  readonly #server: Pick<Server, 'getConnections'>
+
+  constructor(ctx: DurableObjectState, server: Pick<Server, 'getConnections'>) {
+    super(ctx)
+    this.#server = server
+  }
+
+  override list(): WebSocket[] {
+    return [...this.#server.getConnections()]
+  }
+
+  /** After hibernation, a socket has no `state` until partyserver has handed it out. */
+  override readAttachment(connection: Connection): unknown {
+    return connection.state ?? null
+  }
+
+  override writeAttachment(connection: Connection, attachment: unknown): void {
+    connection.setState(attachment)
+  }
+
+  override clearAttachment(connection: Connection): void {
+    connection.setState(null)
+  }
+}
