@@ -104,6 +104,7 @@ export class ActiveRoom {
         metadata: NO_BYTES,
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
+        hearsDirectly: (member) => owner.links.findByEndpoint(member)?.isDirectAlive ?? false,
         ...connectionOptions,
       },
       (event) => this.#onEvent(event),

@@ -34,6 +34,8 @@ export interface RoomConnectionOptions {
   readonly firstJoinWithinMs: number
   /** Treats a member that has lost its socket as gone, instead of waiting for it to return. */
   readonly dropsLostMembers?: boolean
+  /** True if the member answers on a direct link. */
+  readonly hearsDirectly: (member: KnownMember) => boolean
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void
 }
@@ -90,6 +92,7 @@ export class RoomConnection {
       random: Math.random,
       firstJoinWithinMs,
       dropsLostMembers,
+      hearsDirectly: options.hearsDirectly,
     })
 
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))

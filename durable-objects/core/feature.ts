@@ -24,7 +24,7 @@ export interface ObjectFeature {
    */
   loadCompatServer?(): Promise<new (ctx: DurableObjectState, env: never) => object>
   /** Called when an object that clients connect to starts. */
-  createPeerGuard?(host: SocketHost): PeerGuard
+  createPeerGuard?(host: SocketHost, recipient: BanRecipient | undefined): PeerGuard
   /**
    * Says whether a grant has been revoked. If it is still valid, the feature must remember which
    * object asked, and call its `recheckSockets` (sockets/socket-object.ts) at the user's next
@@ -80,8 +80,26 @@ export interface Refusal {
   readonly detail?: string
 }
 
+export interface ConnectedPeer {
+  readonly peer: Uint8Array
+  readonly payer: Payer
+}
+
+/** An object whose `refreshBans` (sockets/socket-object.ts) is called when its peer is banned. */
+export interface BanRecipient {
+  /** The binding of the object's class. */
+  readonly binding: string
+  listPeers(): ConnectedPeer[]
+}
+
 /** Watches the peers of one object, and decides which of them are banned. */
 export interface PeerGuard {
+  /** From this time on, a `BanRecipient` could miss a ban until `onPeerActive` is called. */
+  readonly checkAtMs: number
+  /** Closes the sockets of the peers that are banned now. Resolves to false if that has failed. */
+  refresh(): Promise<boolean>
+  /** Called when a peer's socket has been accepted. */
+  onConnected(peer: ConnectedPeer): void
   /**
    * Returns undefined if the peer may connect. The result is a promise only if the check requires a
    * call to another object.

@@ -1,13 +1,30 @@
 // Combines the `PeerGuard` of each enabled feature that can ban peers, such as the blacklist.
 
 import { EdgeObject } from './edge-object.ts'
-import type { PeerGuard, Refusal, SocketHost } from './feature.ts'
+import type { BanRecipient, ConnectedPeer, PeerGuard, Refusal, SocketHost } from './feature.ts'
 
 export class PeerGuards implements PeerGuard {
   readonly #all: readonly PeerGuard[]
 
-  constructor(host: SocketHost) {
-    this.#all = EdgeObject.features.flatMap((feature) => feature.createPeerGuard?.(host) ?? [])
+  constructor(host: SocketHost, recipient?: BanRecipient) {
+    this.#all = EdgeObject.features.flatMap(
+      (feature) => feature.createPeerGuard?.(host, recipient) ?? [],
+    )
+  }
+
+  get checkAtMs(): number {
+    return Math.min(...this.#all.map(({ checkAtMs }) => checkAtMs))
+  }
+
+  async refresh(): Promise<boolean> {
+    const outcomes = await Promise.all(this.#all.map((guard) => guard.refresh()))
+    return outcomes.every(Boolean)
+  }
+
+  onConnected(peer: ConnectedPeer): void {
+    for (const guard of this.#all) {
+      guard.onConnected(peer)
+    }
   }
 
   /** Returns the first refusal. The result is a promise only if one of the answers is. */

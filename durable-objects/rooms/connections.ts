@@ -47,6 +47,8 @@ interface ConnectionCallbacks {
   beforeClose(connection: Connection, closure: Closure): void
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
   onPeerBanned(peer: Uint8Array): void
+  /** Called after each renewal of a lease. */
+  onRenewed(): void
   /** Called when a renewal has changed the member's claims or its rights. */
   onAccessChanged(connection: Connection, lease: Lease, previous: Lease): void
   /** Called when a user is revoked, and again once their revoked sockets have been closed. */
@@ -74,6 +76,7 @@ export class Connections implements MemberDirectory {
     )
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
+      bindingForBans: 'ROOMS',
       version: RECORD_VERSION,
       restore: (attachment, socket) => this.#restore(attachment, socket),
       ...callbacks,
@@ -135,6 +138,15 @@ export class Connections implements MemberDirectory {
     const connection = this.connectionOf(member)
     const pingedAt = connection && this.#ctx.getWebSocketAutoResponseTimestamp(connection.socket)
     return Math.max(pingedAt?.getTime() ?? 0, member.joinedAtMs)
+  }
+
+  accessCheckAtMs(): number {
+    let atMs = this.sockets.bans.guards.checkAtMs
+    for (const socket of this.sockets.all.keys()) {
+      atMs = Math.min(atMs, this.sockets.leaseOf(socket)?.untilMs ?? atMs)
+    }
+
+    return atMs
   }
 
   unreadBytes(member: Member): number {

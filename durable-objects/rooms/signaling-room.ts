@@ -61,6 +61,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#connections = new Connections(ctx, env, {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
+      onRenewed: () => this.#dispatch({ kind: 'leaseRenewed' }),
       onAccessChanged: (connection, lease, previous) =>
         this.#announceRights(connection, lease, previous),
       // The user's sockets are checked separately. This bans its members that have none right now.

@@ -189,6 +189,10 @@ export class RoomHost implements MemberDirectory {
     return true
   }
 
+  accessCheckAtMs(): number {
+    return Number.POSITIVE_INFINITY
+  }
+
   getIpHash(): string {
     return ''
   }

@@ -103,6 +103,12 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return outcome !== 'revoked'
   }
 
+  /** Called when a peer that has connected here is banned. Resolves to false if it has failed. */
+  refreshBans(): Promise<boolean> {
+    this.sockets.closeExpired?.()
+    return this.sockets.bans.guards.refresh()
+  }
+
   /** Lets the feature that revokes tokens find out whether it must keep track of this object. */
   hasSocketsOf(userId: string): boolean {
     return this.sockets.hasSocketsOf(userId)

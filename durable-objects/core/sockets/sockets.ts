@@ -16,12 +16,13 @@ import { admissionFingerprint } from '../../../protocol/core/admission/fingerpri
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { type Rate, RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import {
   getSocketsPerAddressMax,
   type SocketLimitSettings,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import type { RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Refusal, SocketHost } from '../feature.ts'
+import type { ConnectedPeer, Refusal, SocketHost } from '../feature.ts'
 import { PeerGuards } from '../peer-guards.ts'
 import type { TraceSettings } from '../tracing.ts'
 import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
@@ -46,6 +47,11 @@ export interface SocketOptions<State> {
   readonly countsOnlyOpenSockets?: boolean
   /** Maximum time that a client may go without pinging. Used by `isSilent` and `sweep`. */
   readonly silenceMs?: number
+  /**
+   * With the binding of the object's class, a ban reaches the object at once, for the price of a
+   * call and a row for each new peer. Otherwise it takes effect at a later message.
+   */
+  readonly bindingForBans?: string
   /** Rebuilds a socket's state from its attachment. By default, the attachment is the state. */
   restore?(attachment: unknown, socket: WebSocket): State | undefined
   /** Closes a socket and tells its client why. By default, it sends Waypost's refusal frame. */
@@ -106,7 +112,7 @@ export class Sockets<State> {
   #droppedSocketsOnWake = false
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
-    const { network = networkOfRoom(ctx.id.name ?? ''), onPeerBanned } = options
+    const { network = networkOfRoom(ctx.id.name ?? '') } = options
 
     this.network = network
     this.#ctx = ctx
@@ -115,7 +121,7 @@ export class Sockets<State> {
     this.#store = options.store ?? new PlatformStore(ctx)
     this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
     this.#fingerprint = admissionFingerprint(env)
-    this.bans = new SocketBans(this, { ctx, env, network }, onPeerBanned)
+    this.bans = new SocketBans(this, { ctx, env, network }, options)
   }
 
   // ---- finding sockets, and restoring them as needed
@@ -233,6 +239,7 @@ export class Sockets<State> {
   track(socket: WebSocket, state: State, attachment: unknown = state): void {
     this.#store.writeAttachment(socket, attachment)
     this.#open.set(socket, state)
+    this.bans.noteConnected(socket)
   }
 
   /** Writes the attachment, unless the socket has been removed. */
@@ -517,13 +524,17 @@ export class SocketBans {
   readonly #peers = new WeakMap<WebSocket, Uint8Array | undefined>()
 
   constructor(
-    sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'close'>,
+    sockets: Pick<Sockets<unknown>, 'all' | 'find' | 'tagsOf' | 'close'>,
     host: Omit<SocketHost, 'close'>,
-    onPeerBanned: ((peer: Uint8Array) => void) | undefined,
+    options: Pick<SocketOptions<unknown>, 'bindingForBans' | 'onPeerBanned'>,
   ) {
+    const { bindingForBans: binding, onPeerBanned } = options
+    const listPeers = () => [...sockets.all.keys()].flatMap((each) => this.#describe(each) ?? [])
+    const recipient = binding === undefined ? undefined : { binding, listPeers }
+
     this.#sockets = sockets
     this.#onPeerBanned = onPeerBanned
-    this.guards = new PeerGuards({ ...host, close: this.closePeer.bind(this) })
+    this.guards = new PeerGuards({ ...host, close: this.closePeer.bind(this) }, recipient)
   }
 
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
@@ -548,6 +559,13 @@ export class SocketBans {
     }
   }
 
+  noteConnected(socket: WebSocket): void {
+    const connected = this.#describe(socket)
+    if (connected !== undefined) {
+      this.guards.onConnected(connected)
+    }
+  }
+
   /** Call this when a client sends something. If it is banned, it is closed soon afterwards. */
   noteActive(socket: WebSocket): void {
     const peer = this.#peerOf(socket)
@@ -562,6 +580,11 @@ export class SocketBans {
     if (peer !== undefined) {
       this.guards.onDropped(peer, reason)
     }
+  }
+
+  #describe(socket: WebSocket): ConnectedPeer | undefined {
+    const peer = this.#peerOf(socket)
+    return peer && { peer, payer: fromStoredPayer(this.#sockets.tagsOf(socket)) }
   }
 
   /** A third-party client has no peer id if both its user and its IP address are unknown. */

@@ -44,7 +44,6 @@ import {
   buildTopology,
   distinctPeers,
   findPeer,
-  findPeerRooms,
 } from '../../../protocol/features/monitoring/topology.ts'
 import { rangeView } from '../../../protocol/features/monitoring/view.ts'
 import { Tables } from '../../core/tables.ts'
@@ -237,10 +236,6 @@ export class MetricsService implements SourceService, MetricsApi {
 
   peer(network: string, id: string) {
     return findPeer(this.#readRooms(network, Date.now()), id, Date.now())
-  }
-
-  roomsOf(network: string, id: string) {
-    return findPeerRooms(this.#readRooms(network, Date.now()), id)
   }
 
   /** Returns the details of the sources with the highest `size` gauge. */

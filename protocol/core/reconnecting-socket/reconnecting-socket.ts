@@ -239,14 +239,6 @@ export class ReconnectingSocket {
   }
 
   /**
-   * Returns true in the second half of the ping interval. The owner can then save a message by
-   * sending the ping early, together with other frames.
-   */
-  isPingNear(nowMs: number): boolean {
-    return this.#pingAtMs - nowMs <= this.#pingIntervalMs / 2
-  }
-
-  /**
    * Records that the owner has sent something that the edge answers immediately, which counts as a
    * ping.
    */

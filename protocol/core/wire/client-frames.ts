@@ -91,6 +91,8 @@ export const CLIENT_LAYOUTS = {
   /** Prompts the room to remove silent members. `swept` answers with the room's time. */
   sweep: {},
   swept: { nowMs: t.u48 },
+  /** When the room needs a sweep in any case, and when a member could first count as silent. */
+  nextSweep: { dueInMs: t.u32, silenceInMs: t.u32 },
   /** Asks the room to check whether this member is still there. */
   probe: { address: t.u32 },
   pingWanted: { withinMs: t.u32 },

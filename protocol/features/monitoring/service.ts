@@ -34,8 +34,6 @@ export interface MetricsApi {
   topology(network: string, peersMax: number): Topology
   /** Returns the status, rooms and links of a peer. For an unknown peer, `seenAtMs` is null. */
   peer(network: string, id: string): PeerDetail
-  /** Returns the names of the rooms that a peer is in, or is reconnecting to. */
-  roomsOf(network: string, id: string): string[]
   /**
    * Returns the combined metrics and alerts of all networks. A range is divided into equal steps,
    * such as the minutes of an hour. The last step contains `untilMs`, which defaults to now.

@@ -337,14 +337,6 @@ function listDisconnected({ lost = [] }: RoomDetail, nowMs: number): string[] {
   return lost.filter(([, shownUntilMs]) => nowMs < shownUntilMs).map(([id]) => id)
 }
 
-/** Includes the rooms to which the peer has lost its connection, because it is still a member. */
-export function findPeerRooms(rooms: Iterable<ReportedRoom>, id: string): string[] {
-  const hasPeer = ({ detail: { members, lost = [] } }: ReportedRoom) =>
-    members.some(([memberId]) => memberId === id) || lost.some(([lostId]) => lostId === id)
-
-  return [...rooms].filter(hasPeer).map(({ name }) => name)
-}
-
 /**
  * Combines two statuses of one peer. The order of precedence is unhealthy, degraded, healthy,
  * unknown, disconnected. So the worst report wins, and a peer counts as disconnected only if it is

@@ -8,10 +8,16 @@
 
 /** Older timestamps are forgotten, because the two clocks drift apart. */
 const TIMESTAMPS_MAX = 8
+const TIMESTAMP_AGE_MAX_MS = 300_000
+
+/** A timestamp costs a message, so we ask for one at most this often, and only for a reader. */
+const TIMESTAMP_EVERY_MS = 60_000
 
 export class EdgeClock {
   /** The room's time minus ours, for each recent timestamp. */
-  #offsetsMs: number[] = []
+  #timestamps: { readonly atMs: number; readonly offsetMs: number }[] = []
+  /** True if `read` has been called since the latest timestamp. */
+  #wasRead = false
   /** The shortest round trip on this socket. */
   #roundTripMs: number | undefined
   #pingedAtMs: number | undefined
@@ -20,9 +26,15 @@ export class EdgeClock {
 
   /** Starts afresh with a new socket, because our own clock may have stopped during a sleep. */
   reset(edgeMs: number, nowMs: number): void {
-    this.#offsetsMs = [edgeMs - nowMs]
+    this.#timestamps = [{ atMs: nowMs, offsetMs: edgeMs - nowMs }]
     this.#roundTripMs = undefined
     this.#pingedAtMs = undefined
+  }
+
+  /** True if the clock is in use, and its timestamps are old, or it has only one to go by. */
+  needsTimestamp(nowMs: number): boolean {
+    const isOld = this.#timestamps.every(({ atMs }) => nowMs - atMs >= TIMESTAMP_EVERY_MS)
+    return this.#wasRead && (isOld || this.#timestamps.length === 1)
   }
 
   /** Records that we have sent something that the edge answers at once. */
@@ -38,7 +50,10 @@ export class EdgeClock {
     }
 
     if (edgeMs !== undefined) {
-      this.#offsetsMs = [...this.#offsetsMs, edgeMs - nowMs].slice(-TIMESTAMPS_MAX)
+      this.#wasRead = false
+      this.#timestamps = [...this.#timestamps, { atMs: nowMs, offsetMs: edgeMs - nowMs }]
+        .filter(({ atMs }) => nowMs - atMs <= TIMESTAMP_AGE_MAX_MS)
+        .slice(-TIMESTAMPS_MAX)
     }
   }
 
@@ -47,6 +62,7 @@ export class EdgeClock {
    * correction, it stands still until the estimate catches up.
    */
   read(nowMs: number): number {
+    this.#wasRead = true
     this.#latestMs = Math.max(this.#latestMs, this.estimate(nowMs))
     return this.#latestMs
   }
@@ -54,6 +70,6 @@ export class EdgeClock {
   /** Converts a reading of our own clock. */
   estimate(ownMs: number): number {
     const oneWayMs = (this.#roundTripMs ?? 0) / 2
-    return ownMs + Math.max(...this.#offsetsMs) + oneWayMs
+    return ownMs + Math.max(...this.#timestamps.map(({ offsetMs }) => offsetMs)) + oneWayMs
   }
 }

@@ -7,7 +7,7 @@ import type { DropReason } from '../../core/base/drops.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { SocketEffect, SocketEnd, SocketInput } from '../../core/reconnecting-socket/types.ts'
 import type { JoinFrame, Mark } from '../../core/wire/frames.ts'
-import type { RosterEvent } from './roster.ts'
+import type { KnownMember, RosterEvent } from './roster.ts'
 
 export interface RoomClientConfig {
   /** Our peer id. */
@@ -34,6 +34,8 @@ export interface RoomClientConfig {
    * suits features that use a room only to find peers.
    */
   readonly dropsLostMembers?: boolean
+  /** True if the member answers on a direct link, so that the room need not check on it. */
+  readonly hearsDirectly: (member: KnownMember) => boolean
 }
 
 export type RoomClientInput =

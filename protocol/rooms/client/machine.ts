@@ -7,6 +7,7 @@
 // state is `joined` until the socket is lost.
 //
 // The room has no timers, so members send it sweeps, which prompt it to remove those that are gone.
+// Unlike a ping, a sweep is billed and wakes the room, so we send none that would find nothing.
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
@@ -15,7 +16,7 @@
 //    cannot enter a busy loop.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { NEVER, NO_BYTES } from '../../core/base/units.ts'
+import { HOUR_MS, NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { ReconnectingSocket } from '../../core/reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../core/reconnecting-socket/types.ts'
 import { trySplitFrames } from '../../core/wire/batch.ts'
@@ -71,6 +72,11 @@ const REPLY_WINDOW_MS = 100
 /** A member counts as an active sender for this long after its last frame. */
 const ACTIVE_SENDER_MS = 2_000
 
+/** We may sweep this much before the announced time, because the announcement took a while. */
+const SWEEP_LEAD_MS = 500
+/** A member that stays alone has nobody to look for, but the room must keep track of its bans. */
+const FIRST_LONE_SWEEP_MS = HOUR_MS
+
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster: Roster
   readonly outgoing = new SendQueue()
@@ -102,6 +108,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #framesBeforeEntering: ClientFrame[] = []
   /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
   #needsClockSync = false
+  /** When the room needs a sweep in any case, and when a member could first count as silent. */
+  #sweepDueAtMs = 0
+  #silenceAtMs = 0
   #nowMs = 0
   #welcomedAtMs = 0
   /** When we last entered the room, or had a pong or a message in it. */
@@ -345,8 +354,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #sweepInsteadOfPing(socket: number): boolean {
     // The send window cannot tell pongs apart, so only one ping may be unanswered at a time. A
     // sweep has its own answer, so we always use one while we are waiting for a pong.
+    const isWanted = this.#couldSweepFindSomething() || this.#clock.needsTimestamp(this.#nowMs)
     const shouldSweep =
-      this.#isOurTurnToSweep() || this.#sendWindow.awaitsPong || this.#needsClockSync
+      (isWanted && this.#isOurTurnToSweep()) || this.#sendWindow.awaitsPong || this.#needsClockSync
     if (!shouldSweep) {
       return false
     }
@@ -358,11 +368,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return true
   }
 
+  #couldSweepFindSomething(): boolean {
+    const atMs = this.#nowMs + SWEEP_LEAD_MS
+    const hearsEveryone = () => [...this.roster.members()].every(this.#config.hearsDirectly)
+    return atMs >= this.#sweepDueAtMs || (atMs >= this.#silenceAtMs && !hearsEveryone())
+  }
+
   /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    const hasOtherMembers = this.roster.size > 0
     const countIncludingUs = this.roster.presentCount + 1
-    return hasOtherMembers && this.#config.random() * countIncludingUs <= SWEEPERS
+    return this.#config.random() * countIncludingUs <= SWEEPERS
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -420,6 +435,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     switch (frame.kind) {
       case 'member':
+        // A newcomer has a lease, and a lost socket a grace period, whose ends we do not know.
+        if (frame.member.state === 'connected' || frame.member.state === 'reconnecting') {
+          this.#sweepDueAtMs = 0
+        }
+
         this.#positionMs = Math.max(this.#positionMs, frame.member.changedAtMs)
         return this.#emitEvents(this.roster.apply(frame.member, frame.hello))
 
@@ -456,9 +476,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'swept':
         return this.#clock.onAnswer(nowMs, frame.nowMs)
 
+      case 'nextSweep':
+        this.#sweepDueAtMs = nowMs + frame.dueInMs
+        this.#silenceAtMs = nowMs + frame.silenceInMs
+        return
+
       // Either someone has probed us, or the room needs a sweep when one of its timeouts ends.
       // A probe must not wait for a timer, which may be throttled or queued behind a long task.
       case 'pingWanted':
+        this.#sweepDueAtMs = Math.min(this.#sweepDueAtMs, nowMs + frame.withinMs)
         this.#socket.pingBy(nowMs + frame.withinMs)
         return this.#socket.wake(nowMs)
 
@@ -561,6 +587,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const knownBefore = this.roster.size
 
     this.#emitEvents(this.roster.enter(listings, logged, { positionMs, hasRestarted }, nowMs))
+    this.#sweepDueAtMs = this.roster.size > 0 ? 0 : nowMs + FIRST_LONE_SWEEP_MS
     this.#reportMissingMembers(knownBefore)
     this.#emit({ kind: 'entered', isRejoin, isHelloSent: welcome.greeted })
 
@@ -638,15 +665,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const { socket } = this.#socket
     if (socket === undefined) {
       return
-    }
-
-    // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
-    // a little early when we are sending anyway. The socket counts it as its next ping.
-    const isSending = this.#sendAtMs <= nowMs
-    const doesEveryoneSweep = this.roster.presentCount < SWEEPERS
-    if (isSending && doesEveryoneSweep && this.#socket.isPingNear(nowMs)) {
-      this.#sendUrgently({ kind: 'sweep' })
-      this.#socket.onPinged(nowMs)
     }
 
     const memberCount = this.roster.presentCount + 1

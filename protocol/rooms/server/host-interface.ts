@@ -18,6 +18,8 @@ export interface MemberDirectory {
   all(): Iterable<Member>
   /** When the member last pinged. Joining counts as a ping. */
   lastPingMs(member: Member): number
+  /** When the host must next be woken, because a lease ends or it has to look for bans. */
+  accessCheckAtMs(): number
   /** Bytes sent to the member that it has not yet reported as read. */
   unreadBytes(member: Member): number
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
@@ -69,6 +71,8 @@ export type RoomInput =
       readonly code: RefusalCode
       readonly retryAfterMs: number
     }
+  /** A member's lease has a new end. */
+  | { readonly kind: 'leaseRenewed' }
   /** The time of a `setAlarm` effect has come. */
   | { readonly kind: 'alarm' }
 

@@ -112,10 +112,10 @@ export const KEEP_ALIVE_MS = 10_000
 export const PRESENCE_TIMEOUT_MS = 30_000
 
 /**
- * Approximate number of members that send a sweep instead of their next ping. In rooms up to this
- * size, every member sends sweeps, so one remaining member is enough to remove the others. If half
- * of a larger room disappears at once, the chance that no remaining member sweeps within 15 s is
- * below 1 in 2,900.
+ * Approximate number of members that send a sweep instead of their next ping, once one is due. In
+ * rooms up to this size, every member does, so one remaining member is enough to remove the others.
+ * If half of a larger room disappears at once, the chance that no remaining member sweeps within
+ * 15 s is below 1 in 2,900.
  */
 export const SWEEPERS = 16
 

@@ -18,6 +18,8 @@
 import { toMapKey } from '../../core/base/formats/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { KeyedRateLimiter, take } from '../../core/base/token-bucket.ts'
+import { DAY_MS, NEVER } from '../../core/base/units.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../core/webrtc/negotiation/limits.ts'
 import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../core/wire/batch.ts'
 import {
   ADDRESS_AT,
@@ -63,7 +65,7 @@ import {
   UNREAD_BYTES_MAX,
 } from './limits.ts'
 import { isSameEndpoint, type Member } from './member.ts'
-import { hasOpenProbe, type Room, Roster, setMetadata } from './roster.ts'
+import { hasOpenProbe, lastActivityMs, type Room, Roster, setMetadata } from './roster.ts'
 
 /** Timeouts that end within this time of each other share one sweep. */
 const SHARED_SWEEP_MS = 1_000
@@ -157,6 +159,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
         return this.#roster.revoke(endpoint.peer, endpoint.session)
       }
+
+      // A large room has too many renewals to announce, and its next sweep is never far off.
+      case 'leaseRenewed':
+        return this.#isSmall ? this.#announceNextSweep() : undefined
 
       case 'alarm':
         return this.#roster.onAlarm()
@@ -358,10 +364,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   /**
    * Checks the timeouts, and asks the member to ping when the next one ends. In a small room, that
-   * ping is another sweep. A large one gets frequent sweeps anyway.
+   * ping is another sweep. In a large one, somebody's sweep follows soon after that time.
    */
   #sweep(from: Member): void {
-    const { directory } = this.#room
     const roster = this.#roster
 
     // The answer serves as a pong. The client may also take its time as a position.
@@ -369,18 +374,50 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     roster.advanceTo(nowMs)
     this.#send(from, { kind: 'swept', nowMs })
     roster.sweep(from)
+    this.#announceNextSweep()
 
-    const probed = roster.connected().filter((member) => hasOpenProbe(directory, member))
-    const timeoutsAtMs = [
-      ...probed.map(({ probeEndsAtMs }) => probeEndsAtMs),
-      ...roster.reconnecting().map(({ untilMs }) => untilMs),
-    ].sort((one, other) => one - other)
-
+    const timeoutsAtMs = this.#listTimeouts()
     const [firstAtMs = 0] = timeoutsAtMs
     const sweepAtMs = timeoutsAtMs.findLast((atMs) => atMs <= firstAtMs + SHARED_SWEEP_MS)
     if (sweepAtMs !== undefined) {
       this.#requestPing(from, sweepAtMs)
     }
+  }
+
+  /** Returns when the open probes and the grace periods end, earliest first. */
+  #listTimeouts(): number[] {
+    const roster = this.#roster
+    const probed = roster.connected().filter((member) => hasOpenProbe(this.#room.directory, member))
+
+    return [
+      ...probed.map(({ probeEndsAtMs }) => probeEndsAtMs),
+      ...roster.reconnecting().map(({ untilMs }) => untilMs),
+    ].sort((one, other) => one - other)
+  }
+
+  /** Tells everyone for how long a sweep would find nothing. What the room sends is not billed. */
+  #announceNextSweep(): void {
+    const { directory, config, nowMs, emit } = this.#room
+
+    let silenceAtMs = NEVER
+    for (const member of this.#roster.connected()) {
+      const timeoutAtMs = lastActivityMs(directory, member) + config.presenceTimeoutMs
+      silenceAtMs = Math.min(silenceAtMs, timeoutAtMs)
+    }
+
+    const [timeoutAtMs = NEVER] = this.#listTimeouts()
+    const latestMs = this.#isSmall ? NEVER : silenceAtMs
+    const dueAtMs = Math.min(timeoutAtMs, directory.accessCheckAtMs(), latestMs)
+
+    const delayUntil = (atMs: number) => Math.min(DAY_MS, Math.max(0, Math.floor(atMs - nowMs)))
+    const delays = { dueInMs: delayUntil(dueAtMs), silenceInMs: delayUntil(silenceAtMs) }
+    const frame = encode({ kind: 'nextSweep', ...delays })
+    emit({ kind: 'sendAll', except: undefined, frame, lossy: false })
+  }
+
+  /** Only the members of a small room all have direct links to each other. */
+  get #isSmall(): boolean {
+    return this.#room.directory.count <= SMALL_ROOM_PEERS_MAX
   }
 
   /**

@@ -106,6 +106,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   metadata: frame<'metadata'>({ kind: kind('metadata'), address: u32, metadata: bytes }),
   sweep: frame<'sweep'>({ kind: kind('sweep') }),
   probe: frame<'probe'>({ kind: kind('probe'), address: u32 }),
+  nextSweep: frame<'nextSweep'>({ kind: kind('nextSweep'), dueInMs: u32, silenceInMs: u32 }),
   pingWanted: frame<'pingWanted'>({ kind: kind('pingWanted'), withinMs: u32 }),
   drained: frame<'drained'>({ kind: kind('drained'), bytes: u32 }),
   passWanted: frame<'passWanted'>({ kind: kind('passWanted') }),

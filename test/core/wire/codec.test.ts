@@ -45,6 +45,7 @@ const SIZES: Partial<Record<FrameKind, number>> = {
   sweep: 1,
   probe: 5,
   pingWanted: 5,
+  nextSweep: 9,
   drained: 5,
   passWanted: 1,
   appended: 5,

@@ -37,6 +37,7 @@ const FRAMES_EVER = {
   39: 'logged',
   40: 'probe',
   41: 'pingWanted',
+  42: 'nextSweep',
 } as const
 
 const CODES_EVER = {

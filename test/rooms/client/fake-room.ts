@@ -81,6 +81,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
   constructor(config: Partial<RoomClientConfig> = {}) {
     super(
       new RoomClientMachine({
+        hearsDirectly: () => false,
         peer: filledBytes(32, SELF),
         session: member(SELF).session,
         sessionSecret: filledBytes(16, SELF),

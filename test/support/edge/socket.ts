@@ -264,7 +264,7 @@ export class RoomSocket {
         return `${frame.member.state} ${describeMember(frame.member)}`
       }
 
-      if (frame.kind === 'swept' || frame.kind === 'pingWanted') {
+      if (frame.kind === 'swept' || frame.kind === 'nextSweep' || frame.kind === 'pingWanted') {
         return frame.kind
       }
 

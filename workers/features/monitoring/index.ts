@@ -2,7 +2,6 @@
 // features, whose data it includes.
 
 import { REPORT_SETTING } from '../../../protocol/core/edge/report-period.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
@@ -27,7 +26,6 @@ export const monitoring: EdgeFeature = {
     ...operationRoutes,
   },
   onResponse: countExchange,
-  roomsOf: (c, network, peer) => metricsService(c.env).roomsOf(network, peerIdText(peer)),
   metrics: (c, page, networks) => writeNetworkGauges(c as EdgeContext, page, networks),
   bootstrap: {
     query: { tab: s.described('The connection id of the caller', s.text()) },

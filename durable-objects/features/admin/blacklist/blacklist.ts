@@ -11,8 +11,10 @@
 // bans in one row, so that a fetch reads only that row.
 
 import { eq } from 'drizzle-orm'
+import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
 import { FULL_BUCKET, type Rate, take } from '../../../../protocol/core/base/token-bucket.ts'
 import { BUDGET_SCALE_SETTING } from '../../../../protocol/core/edge/budget/limits.ts'
+import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { STORED_BANS_RATE } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import {
@@ -25,6 +27,9 @@ import {
   type BlacklistService,
 } from '../../../../protocol/features/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../../protocol/features/admin/blacklist/offences.ts'
+import { visitsClient } from '../../../../protocol/features/admin/blacklist/visits.ts'
+import { logFailure } from '../../../core/log-failure.ts'
+import { retryOnce } from '../../../core/object-calls.ts'
 import { Tables } from '../../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'
@@ -43,6 +48,8 @@ export class Blacklist implements BlacklistService {
   readonly #tables: Tables
   readonly #kv: SyncKvStorage
   readonly #rate: Rate
+  readonly #env: ServiceEnv
+  readonly #network: string
   /** The peers whose bans exist only in memory. */
   readonly #unstoredBans = new Set<string>()
   /**
@@ -52,12 +59,14 @@ export class Blacklist implements BlacklistService {
   #listWithUnstoredBans: BanList | undefined
   #loadedMachine: BlacklistMachine | undefined
 
-  constructor(ctx: DurableObjectState, env: { readonly BUDGET_SCALE?: string }) {
+  constructor(ctx: DurableObjectState, env: ServiceEnv & { readonly BUDGET_SCALE?: string }) {
     const scale = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE)
     this.#rate = {
       perSecond: STORED_BANS_RATE.perSecond * scale,
       burst: STORED_BANS_RATE.burst * scale,
     }
+    this.#env = env
+    this.#network = networkOfRoom(ctx.id.name ?? '')
     this.#kv = ctx.storage.kv
     this.#tables = new Tables(ctx.storage, migrations)
   }
@@ -71,6 +80,7 @@ export class Blacklist implements BlacklistService {
     if (needsWrite(effects)) {
       if (this.#takeWriteToken()) {
         this.#store(id, effects)
+        this.#announce(peer, effects)
       } else {
         this.#keepInMemory(id, effects)
       }
@@ -119,6 +129,15 @@ export class Blacklist implements BlacklistService {
     }
 
     return wasBanned
+  }
+
+  /** Brings an automatic ban to the peer's other objects. The Worker announces a manual one. */
+  #announce(peer: Uint8Array, effects: readonly BlacklistEffect[]): void {
+    if (changesBan(effects)) {
+      retryOnce(() => visitsClient(this.#env).announceBan(this.#network, peer)).catch((error) =>
+        logFailure('a ban could not be announced', error),
+      )
+    }
   }
 
   #readStoredList(): BanList {

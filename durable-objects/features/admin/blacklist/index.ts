@@ -3,9 +3,10 @@
 // A join must not wait for a second object, so peers are checked against the isolate's copy of the
 // list, and the copy is refreshed in the background. Whenever the copy changes, the object closes
 // the sockets of all banned peers. There is no timer, which would keep the object awake: a refresh
-// happens only during a join or a message. docs/decisions/0003-abuse.md lists the resulting
-// delays.
+// happens during a join or a message, or when the visit index announces a ban (visit-reporter.ts).
+// docs/decisions/0003-abuse.md lists the resulting delays.
 
+import { NEVER } from '../../../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import {
@@ -25,9 +26,18 @@ import {
   OffenceCounter,
   toOffence,
 } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import type { ObjectFeature, PeerGuard, Refusal, SocketHost } from '../../../core/feature.ts'
+import type {
+  BanRecipient,
+  ConnectedPeer,
+  ObjectFeature,
+  PeerGuard,
+  Refusal,
+  SocketHost,
+} from '../../../core/feature.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 import { Blacklist } from './blacklist.ts'
+import { VisitIndex } from './visit-index.ts'
+import { VisitReporter } from './visit-reporter.ts'
 
 /** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
 const copies = new BlacklistCache()
@@ -36,6 +46,8 @@ class BlacklistGuard implements PeerGuard {
   readonly #object: SocketHost
   readonly #copy: BlacklistCopy
   readonly #offences = new OffenceCounter()
+  readonly #visits: VisitReporter | undefined
+  #lastRefresh: Promise<boolean> | undefined
   /** The version of the list whose bans this object has applied to its sockets. */
   #enforcedVersion: string | undefined
   /** Number of messages since this object last fetched the list. */
@@ -48,9 +60,19 @@ class BlacklistGuard implements PeerGuard {
    */
   #pausedUntilMs = 0
 
-  constructor(object: SocketHost) {
+  constructor(object: SocketHost, recipient: BanRecipient | undefined) {
     this.#object = object
     this.#copy = copies.getOrCreate(object.network)
+    this.#visits =
+      recipient && new VisitReporter(object, recipient, (ageMs) => this.#enforceRecent(ageMs))
+  }
+
+  get checkAtMs(): number {
+    return this.#visits?.dueAtMs ?? NEVER
+  }
+
+  onConnected(peer: ConnectedPeer): void {
+    this.#visits?.add(peer)
   }
 
   /**
@@ -79,6 +101,7 @@ class BlacklistGuard implements PeerGuard {
   /** Called for each message. An object that is busy, or has a new peer, keeps its copy fresher. */
   onPeerActive(): void {
     this.#messagesSinceFetch++
+    this.#visits?.reportIfDue()
 
     const isBusy = this.#messagesSinceFetch >= MESSAGES_PER_CHECK
     const maxAgeMs = isBusy || this.#hasJoinSinceFetch ? SHORT_COPY_AGE_MS : LONG_COPY_AGE_MS
@@ -106,8 +129,23 @@ class BlacklistGuard implements PeerGuard {
   }
 
   /** Fetches the list, and closes the sockets of banned peers. */
-  refresh(): Promise<void> {
-    return this.#fetchAndEnforce(() => this.#service.getListIfChanged(this.#copy.version))
+  refresh(): Promise<boolean> {
+    const fetchList = () => this.#service.getListIfChanged(this.#copy.version)
+    this.#lastRefresh = this.#fetchAndEnforce(fetchList)
+    return this.#lastRefresh
+  }
+
+  /** Enforces a copy that is younger than `maxAgeMs`. Resolves to false if we cannot get one. */
+  async #enforceRecent(maxAgeMs: number): Promise<boolean> {
+    await this.#lastRefresh
+
+    if (this.#copy.needsFetch(maxAgeMs, Date.now())) {
+      return this.#needsFetch(maxAgeMs) && this.refresh()
+    }
+
+    this.#hasJoinSinceFetch = false
+    this.#enforce()
+    return true
   }
 
   get #service() {
@@ -116,9 +154,9 @@ class BlacklistGuard implements PeerGuard {
 
   /**
    * Updates our copy and enforces it. `fetchList` resolves to undefined if the list is unchanged.
-   * If it fails, it is not repeated, and the old copy stays in force.
+   * If it fails, the old copy stays in force, and the result is false.
    */
-  async #fetchAndEnforce(fetchList: () => Promise<BanList | undefined>): Promise<void> {
+  async #fetchAndEnforce(fetchList: () => Promise<BanList | undefined>): Promise<boolean> {
     this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
 
     try {
@@ -128,11 +166,13 @@ class BlacklistGuard implements PeerGuard {
       this.#messagesSinceFetch = 0
       this.#hasJoinSinceFetch = false
       this.#pausedUntilMs = 0
+      return true
     } catch (error) {
       logFailure('the blacklist could not be read', error)
+      return false
+    } finally {
+      this.#enforce()
     }
-
-    this.#enforce()
   }
 
   #needsFetch(maxAgeMs: number): boolean {
@@ -162,19 +202,8 @@ class BlacklistGuard implements PeerGuard {
   }
 }
 
-/** All guards of an isolate share their copy of the list, so a temporary guard can refresh it. */
-function enforceNewList(object: SocketHost): Promise<void> {
-  return new BlacklistGuard(object).refresh()
-}
-
 export const blacklist: ObjectFeature = {
   name: 'blacklist',
-  services: { blacklist: Blacklist },
-  createPeerGuard: (object) => new BlacklistGuard(object),
-  // When an administrator bans a peer, the Worker calls that peer's rooms so that they fetch the
-  // new list.
-  observeRoom: (room) => ({
-    observe() {}, // Bans do not depend on what happens in the room.
-    onObjectMessage: () => void enforceNewList(room),
-  }),
+  services: { blacklist: Blacklist, visits: VisitIndex },
+  createPeerGuard: (object, recipient) => new BlacklistGuard(object, recipient),
 }

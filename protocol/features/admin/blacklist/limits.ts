@@ -8,7 +8,7 @@ export const BAN_WEIGHT_MIN = 10
 
 /**
  * Rate limit for writing automatic bans to storage. The limit is multiplied by `BUDGET_SCALE`. Each
- * ban writes up to four rows. Bans over the limit are held only in memory.
+ * ban writes up to five rows. Bans over the limit are held only in memory.
  */
 export const STORED_BANS_RATE = { perSecond: 1 / 1_800, burst: 30 } as const
 /** The latest time that a `Date` can represent. A permanent ban uses `null` instead. */

@@ -3,7 +3,7 @@
 // design.
 
 import { routePath } from 'hono/route'
-import { DEFAULT_NETWORK, roomObjectName } from '../../../../protocol/core/base/names.ts'
+import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
@@ -19,6 +19,7 @@ import {
   SHORT_COPY_AGE_MS,
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import { OFFENCES, toOffence } from '../../../../protocol/features/admin/blacklist/offences.ts'
+import { visitsClient } from '../../../../protocol/features/admin/blacklist/visits.ts'
 import { addAuditDetails } from '../../../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/metrics/log.ts'
@@ -32,8 +33,6 @@ import { getBody } from '../../../routing/validation.ts'
 // Each network's list is stored in a Durable Object. Peers are checked against this isolate's copy
 // of it, so that most requests need not wait for that object.
 
-/** Stays well below the Free plan's limit of 1,000 Durable Object calls per request. */
-const ROOMS_NOTIFIED_MAX = 500
 /** The HTTP status with which a route accepts a WebSocket. */
 const SWITCHING_PROTOCOLS = 101
 /** Hono matches the middleware first, so the last match is the route that handles the request. */
@@ -144,24 +143,6 @@ async function refreshList(c: EdgeContext, network: string): Promise<void> {
     logFailure('reading the blacklist')(error)
     copy.pauseFetches(Date.now())
   }
-}
-
-/**
- * Makes the peer's rooms fetch the blacklist immediately. If we do not know about a room, or the
- * room does not respond, it fetches the blacklist when it handles a later message.
- */
-async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
-  const findRooms = ({ roomsOf }: EdgeFeature) =>
-    roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))
-  const roomsByFeature = await Promise.all(c.get('features').map(findRooms))
-  const rooms = roomsByFeature.flatMap((names) => names ?? []).slice(0, ROOMS_NOTIFIED_MAX)
-
-  // The call carries no data, because any call makes a room's blacklist feature fetch the list.
-  const notify = (room: string) =>
-    c.env.ROOMS.getByName(roomObjectName(network, room))
-      .callFeature('blacklist', undefined)
-      .catch(logFailure('notifying a room of a ban'))
-  await Promise.all(rooms.map(notify))
 }
 
 // ---- the feature and its routes -----------------------------------------------------------------
@@ -279,7 +260,13 @@ async function banPeer(c: EdgeContext): Promise<Response> {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   }
 
-  await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
+  const announcing = visitsClient(c.env).announceBan(network, peer)
+  const [failures] = await Promise.all([announcing, refreshList(c, network)])
+  if (failures > 0) {
+    const message = `the ban is stored, but ${failures} of the peer's objects have not confirmed it`
+    return refuse(c, 503, 'edge-busy', `${message}; repeat the request`)
+  }
+
   return c.json(ban, 201)
 }
 
