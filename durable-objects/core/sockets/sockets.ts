@@ -233,13 +233,13 @@ export class Sockets<State> {
 
     this.#ctx.acceptWebSocket(upgrade.socket, encodeTags(tags))
     this.track(upgrade.socket, state, attachment)
+    this.bans.noteConnected(upgrade.socket)
   }
 
   /** Like `add`, for a socket that has already been accepted. */
   track(socket: WebSocket, state: State, attachment: unknown = state): void {
     this.#store.writeAttachment(socket, attachment)
     this.#open.set(socket, state)
-    this.bans.noteConnected(socket)
   }
 
   /** Writes the attachment, unless the socket has been removed. */

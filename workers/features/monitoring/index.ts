@@ -2,7 +2,6 @@
 // features, whose data it includes.
 
 import { REPORT_SETTING } from '../../../protocol/core/edge/report-period.ts'
-import { metricsService } from '../../../protocol/features/monitoring/service.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 import { attemptInfo, attemptRoutes, attemptsField } from './attempts.ts'

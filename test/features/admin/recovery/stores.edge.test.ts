@@ -20,6 +20,7 @@ const LEFT_OUT = {
   'it describes the running deployment': ['budget', 'catalog', 'drain', 'metrics'],
   'a restore must not overwrite it': ['audit'],
   'it is a secret, and a new deployment can generate another': ['pass-secret'],
+  'it is about open sockets, which a restore does not bring back': ['visits'],
 }
 
 it('every class and service is in BACKED_UP_STORES, or is left out on purpose', () => {

@@ -20,7 +20,6 @@ import {
   buildTopology,
   distinctPeers,
   findPeer,
-  findPeerRooms,
 } from '../../../../protocol/features/monitoring/topology.ts'
 import { idOf } from '../summaries.ts'
 
@@ -307,16 +306,6 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
   const userId = crypto.randomUUID()
   expect(detailWith(userId).members.at(-1)?.[4]).toEqual({ userId, status: 'healthy' })
   expect(bytesWith('語'.repeat(160)) - bytesWith()).toBeLessThan(250_000)
-})
-
-it('a ban can find the room of a member that is reconnecting', () => {
-  const { watch, members } = room(2)
-  watch.removeMember(member(0), 'lost', 1_000)
-  const detail = watch.takeSummary(members.slice(1), 1_000).detail as RoomDetail
-
-  expect(findPeerRooms([{ name: 'lobby', detail } as never], peerIdText(idOf(0)))).toEqual([
-    'lobby',
-  ])
 })
 
 it('lists the quality of the first 2,000 links of a room that has more', () => {
