@@ -50,6 +50,9 @@ const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'setMetadata',
 ])
 
+/** A link that never stops sealing must not hold a batch back for long. */
+const SEALING_ROUNDS_MAX = 3
+
 const roomPath = (room: string) => `v1/rooms/${encodeURIComponent(room)}`
 
 export class RoomConnection {
@@ -170,10 +173,18 @@ export class RoomConnection {
     }
 
     this.#isBatchScheduled = true
-    void Promise.allSettled(this.#encrypting).then(() => {
+    void this.#waitForSealing().then(() => {
       this.#isBatchScheduled = false
       this.#runner.dispatch({ kind: 'endOfTurn' })
     })
+  }
+
+  /** One frame often leads to the next, as a link's key does to its offer and its candidates. */
+  async #waitForSealing(): Promise<void> {
+    let rounds = 0
+    do {
+      await Promise.allSettled(this.#encrypting)
+    } while (this.#encrypting.size > 0 && ++rounds < SEALING_ROUNDS_MAX)
   }
 
   // ---- the machine's effects --------------------------------------------------------------------

@@ -1,10 +1,9 @@
 // The doctor's journey uses an edge as an application would, and concentrates on what can differ
 // between Cloudflare and a local workerd: hibernation and storage.
 //
-// It joins a room, and stores a mail, a document and a DHT record. It then stays silent until the
-// edge's objects can hibernate, which erases their memory. Afterwards a second peer joins the room
-// and sends a message. Clients that have no copy read everything back, while the writers are
-// offline.
+// Two peers join a room, and others store a mail, a document and a DHT record. All then stay silent
+// until the edge's objects can hibernate, which erases their memory. Afterwards the two exchange a
+// message. Clients that have no copy read everything back, while the writers are offline.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,7 +14,7 @@ import { type CheckState, type Finding, outcomes } from '../../../client/core/do
 import { outOfQuota, request } from '../../../client/core/doctor/request.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
-import { createClient, type ReadyWaypost } from '../../../client/index.ts'
+import { createClient, type ReadyRoom, type ReadyWaypost } from '../../../client/index.ts'
 import { type MailStatus, openMail } from '../../../client/mail/index.ts'
 import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { duration, milliseconds } from '../../../protocol/core/base/format.ts'
@@ -24,9 +23,10 @@ import { CommandError, showProgress } from '../../terminal.ts'
 
 /**
  * An object can hibernate after ten idle seconds (December 2026,
- * developers.cloudflare.com/durable-objects/concepts/durable-object-lifecycle/).
+ * developers.cloudflare.com/durable-objects/concepts/durable-object-lifecycle/). A room is idle only after
+ * its first sweep, which comes within ten seconds of a join. The next is at least 19 seconds later.
  */
-const SILENCE_MS = 15_000
+const SILENCE_MS = 22_000
 /** A call that takes longer fails its step. This is not a goal, so it is generous. */
 const LIMITS = { timeoutMs: 20_000 }
 const DOCUMENT_OPTIONS = { ...LIMITS, listed: false }
@@ -128,8 +128,9 @@ class Journey {
 
   /** The clients of the current step, which are closed when it ends. */
   #stepClients: ReadyWaypost[] = []
-  /** The client that stays in the room during the silence. */
-  #resident: ReadyWaypost | undefined
+  /** The clients that stay in the room during the silence. */
+  #residents: ReadyWaypost[] = []
+  #lastJoinedRoom: ReadyRoom | undefined
   #hasLostRoom = false
   #hasDocument = false
   #inviteUrl = ''
@@ -173,20 +174,21 @@ class Journey {
 
   // ---- before the silence
 
-  /**
-   * Only one client joins for now. A room with more members never hibernates, because they keep
-   * asking it to look for those that are gone (protocol/rooms/server/README.md).
-   */
   async joinRoom(): Promise<Result> {
-    const resident = await this.#connect()
-    const room = await resident.room(this.#roomName, LIMITS).ready
-    room.channel(NAME).on('message', (message) => message)
-    room.on('change', () => {
-      this.#hasLostRoom ||= room.state !== 'online'
-    })
+    const clients = [await this.#connect(), await this.#connect()]
 
-    this.#resident = this.#stepClients.pop()
-    return { what: 'One client has joined, and stays there.' }
+    for (const client of clients) {
+      const room = await client.room(this.#roomName, LIMITS).ready
+      room.channel(NAME).on('message', (message) => message)
+      room.on('change', () => {
+        this.#hasLostRoom ||= room.state !== 'online'
+      })
+
+      this.#lastJoinedRoom = room
+    }
+
+    this.#residents = this.#stepClients.splice(0)
+    return { what: 'Two clients have joined, and stay there.' }
   }
 
   async sendMail(): Promise<Result> {
@@ -238,22 +240,22 @@ class Journey {
   // ---- after the silence
 
   async sendMessage(): Promise<Result> {
-    const resident = this.#resident as ReadyWaypost
-    this.#stepClients.push(resident)
+    this.#stepClients.push(...this.#residents)
 
-    const room = await (await this.#connect()).room(this.#roomName, LIMITS).ready
-    const reply = await room.channel(NAME).request(this.#content, { ...LIMITS, to: resident.id })
+    const room = this.#lastJoinedRoom as ReadyRoom
+    const first = this.#residents[0] as ReadyWaypost
+    const reply = await room.channel(NAME).request(this.#content, { ...LIMITS, to: first.id })
     this.#requireContent(reply)
 
     if (this.#hasLostRoom) {
       return {
         state: 'warn',
-        what: 'It arrived, but the first client had lost its connection in the meantime.',
+        what: 'It arrived, but a client had lost its connection in the meantime.',
         advice: 'If that happens again, a proxy may be closing idle sockets.',
       }
     }
 
-    return { what: 'A second client has reached the first, whose socket has stayed open.' }
+    return { what: 'One client has reached the other, and both sockets have stayed open.' }
   }
 
   async receiveMail(): Promise<Result> {
@@ -321,7 +323,7 @@ class Journey {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#resident?.close()
+    await Promise.all(this.#residents.map((client) => client.close()))
     process.off('SIGINT', this.#interrupt)
     rmSync(this.#directory, { recursive: true, force: true })
   }

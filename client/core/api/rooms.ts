@@ -75,7 +75,8 @@ export interface Room<Presence extends object = AnyPresence>
   /**
    * Returns the edge's time in milliseconds since 1970, which is the same for all peers whatever
    * their devices' clocks say. It is accurate to about the network's latency, and never goes back.
-   * Until you have joined, it is this device's time.
+   * Until you have joined, it is this device's time. The drift of this device's clock is corrected
+   * only while you use it, so the first calls after hours can be less accurate.
    *
    * @example
    * const round = { endsAt: room.now() + 10_000 }

@@ -585,6 +585,10 @@ export class PeerLink implements Endpoint {
     )
 
     if (lane === 'service' && data[0] === SERVICE_SIGNAL) {
+      if (via === 'relay') {
+        this.#dispatch({ kind: 'delayAck', lane, number })
+      }
+
       handling.finish()
       this.#ensureNegotiation()?.receiveSignal(data.subarray(1))
     } else {
@@ -660,7 +664,8 @@ export class PeerLink implements Endpoint {
   /** A signal that is lost after all only makes the negotiation try again. */
   sendSignal(signal: Uint8Array, service = SERVICE_SIGNAL): void {
     const message = concat([Uint8Array.of(service), signal])
-    this.send('service', message, { priority: 'critical', timeoutMs: 10_000 }).catch(() => {})
+    const options = { priority: 'critical', timeoutMs: 10_000, isAckDelayed: true } as const
+    this.send('service', message, options).catch(() => {})
   }
 
   /** Has the direct carrier tested, because it may have broken. */

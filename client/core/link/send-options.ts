@@ -13,7 +13,8 @@ import type { Endpoint } from '../base/endpoint.ts'
 /** Stands in for the name of a room in the messages of the client's own channels. */
 export const NO_ROOM = ''
 
-export interface LinkSendOptions extends Pick<OutgoingMessage, 'connection' | 'onProgress'> {
+export interface LinkSendOptions
+  extends Pick<OutgoingMessage, 'connection' | 'onProgress' | 'isAckDelayed'> {
   readonly priority?: Priority
   /**
    * The part of a bandwidth limit that the message counts against.

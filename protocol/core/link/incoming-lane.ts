@@ -44,6 +44,8 @@ export class IncomingLane {
   via: PathName = 'relay'
   /** Set if the sender is waiting for an answer, even if we have no news. */
   #token: number | undefined
+  /** The fragments below this number are no reason to acknowledge at once. */
+  #mayWaitBelow = 0
   #lastAck = { unsettled: 0, windowBytes: LINK_WINDOW_BYTES }
 
   constructor(lane: Lane) {
@@ -99,13 +101,20 @@ export class IncomingLane {
     }
   }
 
+  /** Lets this fragment's acknowledgement wait, unless an earlier fragment needs one. */
+  delayAck(number: number): void {
+    if (number <= Math.max(this.#lastAck.unsettled, this.#base, this.#mayWaitBelow)) {
+      this.#mayWaitBelow = number + 1
+    }
+  }
+
   /** The receiver has read a message of this size, so the sender may send that much more. */
   release(bytes: number): void {
     this.#unreadBytes -= bytes + LINK_OVERHEAD_BYTES
   }
 
   /** Returns an acknowledgement if the sender has asked for one, or if it lets the sender go on. */
-  takeAck(): PartOf<'ack'> | undefined {
+  takeAck(isDelayOver: boolean): PartOf<'ack'> | undefined {
     const rejected: { number: number; reason: Rejection }[] = []
     let unsettled = this.#missing
 
@@ -121,7 +130,8 @@ export class IncomingLane {
     const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.#unreadBytes)
     const last = this.#lastAck
     const hasReopened = windowBytes > last.windowBytes + LINK_WINDOW_BYTES / 4
-    const hasSettledMore = unsettled > Math.max(last.unsettled, this.#base)
+    const delayedBelow = isDelayOver ? 0 : this.#mayWaitBelow
+    const hasSettledMore = unsettled > Math.max(last.unsettled, this.#base, delayedBelow)
     if (this.#token === undefined && !hasSettledMore && !hasReopened) {
       return undefined
     }

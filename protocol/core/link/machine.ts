@@ -51,6 +51,9 @@ const STREAMS_PATIENCE_MS = 6_000
 /** After this many probes without progress, the link tries another relay. */
 const RETRIES_PER_RELAY = 2
 
+/** How long a delayed acknowledgement waits. The sender misses it only after a second. */
+const ACK_DELAY_MS = 300
+
 /** A packet arrives as a whole, so a larger one would keep its first messages waiting. */
 const BULK_PACKET_BYTES = 16 * KIB
 
@@ -74,6 +77,8 @@ export type LinkInput =
       readonly number: number
       readonly rejection: Rejection | undefined
     }
+  /** Nobody waits for that verdict, so it can share an acknowledgement with later ones. */
+  | { readonly kind: 'delayAck'; readonly lane: Lane; readonly number: number }
   /** It has read that message. */
   | { readonly kind: 'read'; readonly lane: Lane; readonly bytes: number }
   /** We have another relay, or none. A relay buffers at most `windowBytes` of each lane. */
@@ -198,6 +203,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #datagrams: { readonly data: Uint8Array; readonly untilMs: number }[] = []
   #lastDatagram = 0
+  #delayedAckAtMs = NEVER
 
   /** The parts for the next packets, by carrier and channel. */
   readonly #outgoing = new Map<string, Route & { readonly parts: Part[] }>()
@@ -255,7 +261,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (this.#canSeal && this.via !== undefined) {
       const lanes = [...this.#lanes.values()]
       times.push(this.direct?.pingAtMs ?? NEVER, this.observer?.wakeAtMs ?? NEVER)
-      times.push(...lanes.map(({ retryAtMs }) => retryAtMs))
+      times.push(this.#delayedAckAtMs, ...lanes.map(({ retryAtMs }) => retryAtMs))
     }
 
     const atMs = Math.min(...times)
@@ -319,6 +325,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
       case 'verdict':
         return this.#incomingLane(input.lane).settle(input.number, input.rejection)
+
+      case 'delayAck':
+        this.#delayedAckAtMs = Math.min(this.#delayedAckAtMs, nowMs + ACK_DELAY_MS)
+        return this.#incomingLane(input.lane).delayAck(input.number)
 
       case 'read':
         return this.#incomingLane(input.lane).release(input.bytes)
@@ -509,8 +519,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     const via = this.via as PathName
 
+    if (nowMs >= this.#delayedAckAtMs) {
+      this.#delayedAckAtMs = NEVER
+    }
+
     for (const lane of this.#options.received.lanes.values()) {
-      const ack = lane.takeAck()
+      const ack = lane.takeAck(this.#delayedAckAtMs === NEVER)
       if (ack !== undefined) {
         const isStillUp = lane.via === 'direct' ? this.direct : this.#relayWindowBytes
         this.#enqueue(isStillUp ? lane.via : via, 'control', [ack])

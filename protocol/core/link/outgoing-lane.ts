@@ -45,6 +45,8 @@ export interface OutgoingMessage {
   readonly connection?: number | undefined
   /** One of its fragments has arrived ahead of its turn, or is being sent again. */
   readonly onProgress?: ((event: 'early' | 'repeated') => void) | undefined
+  /** True if the receiver may delay its acknowledgement, which then measures no round trip. */
+  readonly isAckDelayed?: boolean | undefined
   /** Only the first call counts. */
   settle(outcome: Outcome): void
 }
@@ -199,7 +201,8 @@ export class OutgoingLane {
     }
 
     this.#windowBytes = Math.min(ack.windowBytes, LINK_WINDOW_BYTES)
-    return newest?.via === via && !newest.wasInDoubt ? nowMs - newest.sentAtMs : undefined
+    const isDistorted = newest?.wasInDoubt || newest?.message.isAckDelayed
+    return newest?.via === via && !isDistorted ? nowMs - newest.sentAtMs : undefined
   }
 
   onEarly(number: number): void {

@@ -267,7 +267,7 @@ describe('a ping', () => {
     expect(scenario.texts.length).toBeGreaterThanOrEqual(HOUR_MS / KEEP_ALIVE_MS - 1)
   })
 
-  it('is replaced by a sweep frame when other members are present, so detecting absent members needs no extra messages', () => {
+  it('is replaced by a sweep until the room says when it needs the next one', () => {
     const scenario = joined(1).after(HOUR_MS)
     expect([scenario.opened, scenario.texts]).toEqual([[1], []])
     expect(scenario.sent('sweep')).toHaveLength(HOUR_MS / KEEP_ALIVE_MS)
@@ -283,12 +283,10 @@ describe('a ping', () => {
     expect(scenario.dispatch({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(2)
   })
 
-  it('is sent early, together with other outgoing frames, if it is due soon', () => {
-    const scenario = joined(1).after(KEEP_ALIVE_MS / 4)
-    broadcast(scenario, 'news')
-    scenario.dispatch({ kind: 'endOfTurn' })
-    expect(scenario.frames.map(({ kind }) => kind)).toEqual(['sweep', 'broadcast'])
-    expect(scenario.after(KEEP_ALIVE_MS - 1).sent('sweep')).toHaveLength(1)
+  it('is not replaced by a sweep before the time that the room has announced', () => {
+    const scenario = joined(1).says({ kind: 'nextSweep', dueInMs: HOUR_MS, silenceInMs: 30_000 })
+    expect(scenario.after(29_000).sent('sweep')).toHaveLength(0)
+    expect(scenario.after(KEEP_ALIVE_MS).sent('sweep')).toHaveLength(1)
   })
 
   it('closes the socket if it is not answered', () => {

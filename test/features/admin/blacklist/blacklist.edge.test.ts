@@ -186,9 +186,10 @@ describe('a peer that an administrator has banned', () => {
 describe('a peer that commits offences', () => {
   const SLIPS = 10
 
-  it('is banned for one minute and disconnected from the room after fifty malformed frames', () =>
+  it('is banned for one minute and disconnected from all its rooms after fifty malformed frames', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'offenders']
+      const elsewhere = await RoomSocket.join('silent', peer, { network })
       const mallory = await RoomSocket.join('slips', peer, { network })
       await mallory.welcomed()
 
@@ -204,6 +205,7 @@ describe('a peer that commits offences', () => {
       }
 
       expect(await mallory.closing()).toMatchObject(BLACKLISTED)
+      expect(await elsewhere.closing()).toMatchObject(BLACKLISTED)
       const { body } = await asAdmin('GET', `/network/blacklist?network=${network}`)
       expect(body.entries).toMatchObject([
         {

@@ -74,6 +74,16 @@ it('a banned peer that joins a room before the room learns of the ban is removed
   await expect(mallory.room('lobby').ready).rejects.toMatchObject({ code: 'not-allowed' })
 })
 
+it('a peer that is banned just after a room has fetched the list cannot stay in that room', async () => {
+  await using edge = await start()
+  await (await peerOf(edge)).room('lobby').ready
+  const mallory = await peerOf(edge)
+  await ban(edge, mallory.id)
+
+  const room = mallory.room('lobby')
+  await expect.poll(() => room.state).toBe('closed')
+})
+
 it('a banned peer is removed from its room immediately, even if nobody sends anything', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
@@ -82,9 +92,6 @@ it('a banned peer is removed from its room immediately, even if nobody sends any
     await mallory.room('lobby').ready,
   ]
   await expect.poll(() => ada.peers.length).toBe(1)
-  const topology = () =>
-    fetch(`${edge.url}/network/topology`, { headers }).then((answer) => answer.text())
-  await expect.poll(topology).toContain(mallory.id)
   await ban(edge, mallory.id)
   await expect.poll(() => [room.state, ada.peers.length]).toEqual(['closed', 0])
 })

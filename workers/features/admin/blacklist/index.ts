@@ -23,7 +23,7 @@ import { visitsClient } from '../../../../protocol/features/admin/blacklist/visi
 import { addAuditDetails } from '../../../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/metrics/log.ts'
-import { isUpgrade, type RequestRefusal, refuse } from '../../../core/refusal.ts'
+import { isUpgrade, type RequestRefusal, refuse, Unavailable } from '../../../core/refusal.ts'
 import * as s from '../../../core/schema.ts'
 import { compatUserPeer } from '../../../routing/route-access.ts'
 import { getBody } from '../../../routing/validation.ts'
@@ -151,6 +151,8 @@ async function refreshList(c: EdgeContext, network: string): Promise<void> {
 const BAN_NOTE_LENGTH_MAX = 500
 /** The maximum size of a request to ban a peer. */
 const BAN_BODY_BYTES_MAX = 4 * KIB
+/** When to repeat a ban that has not reached all objects. */
+const BAN_RETRY_MS = 1_000
 
 const REASONS = ['admin', ...OFFENCES] as const
 const reason = s.oneOf(REASONS)
@@ -264,7 +266,7 @@ async function banPeer(c: EdgeContext): Promise<Response> {
   const [failures] = await Promise.all([announcing, refreshList(c, network)])
   if (failures > 0) {
     const message = `the ban is stored, but ${failures} of the peer's objects have not confirmed it`
-    return refuse(c, 503, 'edge-busy', `${message}; repeat the request`)
+    throw new Unavailable(message, BAN_RETRY_MS)
   }
 
   return c.json(ban, 201)
