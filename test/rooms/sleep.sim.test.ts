@@ -71,5 +71,5 @@ it('ten members need few messages to link with each other', async () => {
   const { ada } = await fillRoom(team, 10, DIRECT)
 
   expect(ada.room.peers.map(({ via }) => via)).toEqual(Array(9).fill('direct'))
-  expect(team.edge.total('socketMessages')).toBeLessThan(1)
+  expect(team.edge.total('socketMessages')).toBeLessThan(445)
 })

@@ -54,6 +54,7 @@ import {
   extraByteCost,
   extraTokenCost,
   HELLO_BYTES_MAX,
+  KEEP_ALIVE_MS,
   METADATA_BYTES_MAX,
   PEER_BUCKETS_MAX,
   PROBE_INTERVAL_MS,
@@ -405,9 +406,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       silenceAtMs = Math.min(silenceAtMs, timeoutAtMs)
     }
 
+    // A member's last ping before a timeout must be a sweep, so that we can ask for a punctual one.
     const [timeoutAtMs = NEVER] = this.#listTimeouts()
     const latestMs = this.#isSmall ? NEVER : silenceAtMs
-    const dueAtMs = Math.min(timeoutAtMs, directory.accessCheckAtMs(), latestMs)
+    const dueAtMs = Math.min(timeoutAtMs - KEEP_ALIVE_MS, directory.accessCheckAtMs(), latestMs)
 
     const delayUntil = (atMs: number) => Math.min(DAY_MS, Math.max(0, Math.floor(atMs - nowMs)))
     const delays = { dueInMs: delayUntil(dueAtMs), silenceInMs: delayUntil(silenceAtMs) }
