@@ -85,7 +85,7 @@ export interface ConnectedPeer {
   readonly payer: Payer
 }
 
-/** An object whose `refreshBans` (sockets/socket-object.ts) is called when its peer is banned. */
+/** An object whose `refreshBans` method is called when one of its peers is banned. */
 export interface BanRecipient {
   /** The binding of the object's class. */
   readonly binding: string

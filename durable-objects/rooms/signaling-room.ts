@@ -223,6 +223,12 @@ export class SignalingRoom extends RoomServer<Settings> {
     return timeCall(this, method, args)
   }
 
+  /** Called when a peer that has joined here is banned. Resolves to false if it has failed. */
+  refreshBans(): Promise<boolean> {
+    this.sockets.closeExpired()
+    return this.sockets.bans.guards.refresh()
+  }
+
   /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
   revoke(endpoint: Endpoint): void {
     this.sockets.closeExpired()

@@ -119,7 +119,7 @@ describe('a peer leaves without a grace period', () => {
     })
 
     team.edge.realm.after(0, () => void team.edge.answer(ban))
-    await team.until(() => bob.room.state === 'closed')
+    await team.until(() => bob.room.state === 'closed', SECOND)
 
     await team.until(() => ada.events.includes('leave bob'), 2 * SECOND)
   })
