@@ -34,6 +34,8 @@ export interface RoomConnectionOptions {
   readonly firstJoinWithinMs: number
   /** Treats a member that has lost its socket as gone, instead of waiting for it to return. */
   readonly dropsLostMembers?: boolean
+  /** True if the member answers on a direct link. */
+  readonly hearsDirectly: (member: KnownMember) => boolean
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void
 }
@@ -47,6 +49,9 @@ const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'append',
   'setMetadata',
 ])
+
+/** A link that never stops sealing must not hold a batch back for long. */
+const SEALING_ROUNDS_MAX = 3
 
 const roomPath = (room: string) => `v1/rooms/${encodeURIComponent(room)}`
 
@@ -90,6 +95,7 @@ export class RoomConnection {
       random: Math.random,
       firstJoinWithinMs,
       dropsLostMembers,
+      hearsDirectly: options.hearsDirectly,
     })
 
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
@@ -167,10 +173,18 @@ export class RoomConnection {
     }
 
     this.#isBatchScheduled = true
-    void Promise.allSettled(this.#encrypting).then(() => {
+    void this.#waitForSealing().then(() => {
       this.#isBatchScheduled = false
       this.#runner.dispatch({ kind: 'endOfTurn' })
     })
+  }
+
+  /** One frame often leads to the next, as a link's key does to its offer and its candidates. */
+  async #waitForSealing(): Promise<void> {
+    let rounds = 0
+    do {
+      await Promise.allSettled(this.#encrypting)
+    } while (this.#encrypting.size > 0 && ++rounds < SEALING_ROUNDS_MAX)
   }
 
   // ---- the machine's effects --------------------------------------------------------------------

@@ -62,6 +62,7 @@ export class SignalingRoom extends RoomServer<Settings> {
     this.#connections = new Connections(ctx, env, this.socketStore, {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
+      onRenewed: () => this.#dispatch({ kind: 'leaseRenewed' }),
       onAccessChanged: (connection, lease, previous) =>
         this.#announceRights(connection, lease, previous),
       // The user's sockets are checked separately. This bans its members that have none right now.
@@ -220,6 +221,12 @@ export class SignalingRoom extends RoomServer<Settings> {
 
   timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
     return timeCall(this, method, args)
+  }
+
+  /** Called when a peer that has joined here is banned. Resolves to false if it has failed. */
+  refreshBans(): Promise<boolean> {
+    this.sockets.closeExpired()
+    return this.sockets.bans.guards.refresh()
   }
 
   /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
