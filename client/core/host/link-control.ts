@@ -70,6 +70,8 @@ interface LinkView {
   readonly hasOrAwaitsDirect: boolean
   /** True if a direct connection is open. */
   readonly isDirectOpen: boolean
+  /** True if messages take the direct connection, and the endpoint answers there. */
+  readonly isDirectInUse: boolean
   /**
    * When the direct connection was last known to be alive. Undefined unless it is open. An idle
    * link is rarely pinged, so it counts as alive right now unless a ping has failed.
@@ -141,6 +143,7 @@ function toLinkView(link: PeerLink, client: WaypostClient): LinkView {
     isReachable: link.isReachable,
     hasOrAwaitsDirect: link.hasDirectConnection,
     isDirectOpen: directAliveAtMs !== undefined,
+    isDirectInUse: link.via === 'direct' && link.isDirectAlive,
     roundTripMs: link.roundTripMs,
     directAliveAtMs,
     isUsed: isLinkUsed(link, client),

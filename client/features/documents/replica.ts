@@ -132,20 +132,23 @@ export class Replica {
       members,
       content: local,
       schema,
+      isOpenedByApplication: this.isOpenedByApplication,
       wantsUndelete,
       random: Math.random,
     })
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
 
-    local.shareEdit = (update) => this.live.shareEdit(update)
+    local.shareEdit = (update) => {
+      this.dispatch({ kind: 'edited' })
+      return this.live.shareEdit(update)
+    }
+
     local.onChange = () => this.dispatch({ kind: 'changed' })
     local.onChange()
 
-    // The keys may have changed, and others drop a presence that is encrypted with an old one.
     members.onChange = () => {
       local.onChange()
-      this.live.peers?.hideExcludedPeers()
-      this.live.announce()
+      this.live.handleAclChange()
     }
   }
 

@@ -34,6 +34,8 @@ export interface LeaseOptions<State> extends Omit<SocketOptions<State>, 'store'>
   onRenewed?(socket: WebSocket): void
   /** Called when a renewal has changed the socket's claims or its rights. */
   onAccessChanged?(state: State, lease: Lease, previous: Lease): void
+  /** Called when a revocation has put the socket in doubt. */
+  onDoubted?(socket: WebSocket): void
   /** Called when a user is revoked, and again once their revoked sockets have been closed. */
   onRevoked?(user: RevokedUser): void
 }
@@ -252,6 +254,7 @@ export class LeasedSockets<State> extends Sockets<State> {
       const lease = this.leaseOf(socket) as ActiveLease
       const untilMs = Math.min(lease.untilMs, Date.now() + RENEWAL_GRACE_MS)
       this.#replaceLease(socket, { ...lease, untilMs, isInDoubt: true })
+      this.#options.onDoubted?.(socket)
     }
 
     // Leases are normally checked at the next event, but an idle room may have none. This timer

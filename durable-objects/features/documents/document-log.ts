@@ -132,6 +132,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     restore: (record, socket) => this.#addClient(socket, record as StoredSocketRecord),
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
+    onRenewed: (socket) => this.#server.reviewMuting(this.sockets.getState(socket) as LogClient),
+    onDoubted: (socket) => this.#server.reviewMuting(this.sockets.getState(socket) as LogClient),
   })
   readonly #network = networkOfRoom(this.ctx.id.name ?? '')
   readonly #budget = new Budget(this.env, this.#network, Date.now, logFailure)
@@ -284,14 +286,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   ): Promise<void> | undefined {
     const relayIfAllowed = () => {
       const hasClosed = this.sockets.getState(socket) === undefined
-
-      // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
-      // valid one.
-      if (hasClosed || this.sockets.isInDoubt(socket)) {
-        return undefined
-      }
-
-      return this.#passToServer(client, edit)
+      return hasClosed ? undefined : this.#passToServer(client, edit)
     }
 
     // The token of a new socket may still be being checked.
@@ -322,6 +317,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
         ...describeUser(sockets.leaseOf(socket)),
       }),
       deniedRights: () => sockets.leaseOf(socket)?.denied ?? 0,
+      isInDoubt: () => sockets.isInDoubt(socket),
       confirmAccess: () => sockets.confirmAccess(socket),
       lookUpKeyStatus: (keyId) => this.#lookUpKeyStatus(keyId, sockets.leaseOf(socket)),
       budget: {

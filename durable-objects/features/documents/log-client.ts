@@ -42,6 +42,8 @@ export interface SocketRecord {
    * It joins when it is first up to date, and stays even if it falls behind with the log.
    */
   getsLiveFrames?: boolean
+  /** True if we have told the client that we do not relay its edits. */
+  isMuted?: boolean
   /** True if this socket uploaded the ACL's first entry, to create or restore the document. */
   hasUploadedFirstEntry?: boolean
 }
@@ -69,6 +71,8 @@ export interface LogClient extends LogCaller {
   sender(): Sender
   /** The rights that the user's token lacks, as bits of `DENIED`. */
   deniedRights(): number
+  /** True from the revocation of one of its user's tokens until it has shown a valid one. */
+  isInDoubt(): boolean
   /** Resolves to false, and closes the socket, if its user may have lost access. */
   confirmAccess(): Promise<boolean>
   budget: StorageBudget

@@ -635,6 +635,7 @@ export class LogServer {
         this.#deny(client, this.#explainDenial(ended))
       } else {
         client.save()
+        this.reviewMuting(client)
       }
     }
   }
@@ -672,7 +673,7 @@ export class LogServer {
 
     // A live edit requires write access, because the members who receive the edit may append it to
     // the log.
-    if (kind === 'edit' && this.#mayWrite(client)) {
+    if (kind === 'edit' && this.#maySendLiveEdits(client)) {
       this.broadcast(documentFrame(kind, address, payload), client)
     }
 
@@ -687,6 +688,7 @@ export class LogServer {
   /** Starts relaying frames to and from a socket. The others answer with their presence. */
   #joinRelay(client: LogClient): void {
     client.record.getsLiveFrames = true
+    this.reviewMuting(client)
 
     // Everyone must introduce themselves again to the newcomer.
     this.#introduced.clear()
@@ -695,6 +697,18 @@ export class LogServer {
     const joined = documentFrame('joined', otherCount)
     client.send(joined)
     this.broadcast(joined, client)
+  }
+
+  /** Tells a client when we stop or resume relaying its live edits, since those can bypass us. */
+  reviewMuting(client: LogClient): void {
+    const { record } = client
+    const isMuted = !this.#maySendLiveEdits(client)
+
+    if (record.getsLiveFrames && (isMuted || record.isMuted)) {
+      record.isMuted = isMuted
+      client.save()
+      client.send(documentFrame('muted', Number(isMuted)))
+    }
   }
 
   #leaveRelay({ record }: LogClient): void {
@@ -803,6 +817,10 @@ export class LogServer {
   #mayWrite(client: LogClient): boolean {
     const role = this.#findMember(client)?.role ?? 'read'
     return role !== 'read' && hasRight(client, 'send')
+  }
+
+  #maySendLiveEdits(client: LogClient): boolean {
+    return this.#mayWrite(client) && !client.isInDoubt()
   }
 
   /** Only invitations expire. Their time counts from when the edge stored them. */

@@ -84,6 +84,11 @@ const TYPES = {
    * connected client knows its claims, and is repeated when they change.
    */
   self: 0x97,
+  /**
+   * Number: 1 if the edge does not relay this socket's live edits, and 0 once it does again. The
+   * client must not send them over links meanwhile.
+   */
+  muted: 0x98,
 } as const
 
 /**
@@ -145,6 +150,14 @@ export function parseSender(bytes: Uint8Array): Sender | undefined {
   const hasIds = typeof sender?.id === 'string' && typeof sender.connectionId === 'string'
   return hasIds && hasValidUser ? sender : undefined
 }
+
+/** A presence before its encryption. */
+export const TIMED_PRESENCE = t.record({
+  /** On the sender's own clock. A presence on a link can overtake one that the edge relays. */
+  sentAtMs: t.u48,
+  /** CBOR, or empty if the sender is leaving. */
+  encoded: t.rest,
+})
 
 export const RELAYED_PRESENCE = t.record({
   /** An encoded Sender. It is empty if all receivers have had it before. */

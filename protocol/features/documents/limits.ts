@@ -59,7 +59,8 @@ export const DOCUMENT_PRESENCE_BYTES_MAX = 60 * KIB
 
 /**
  * If another client's live edit does not appear in the log, a writer adopts it: it appends the
- * edit on that client's behalf. The writer first waits for between one and two times this delay.
+ * edit on that client's behalf. The writer first waits for between one and two times this delay,
+ * and longer while that client may still be typing.
  */
 export const ADOPT_DELAY_MS = 8_000
 /**

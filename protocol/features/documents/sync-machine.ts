@@ -41,6 +41,7 @@ import { CHECKPOINT_RETRY_MS, DOCUMENT_RETRY_MS, SINGLE_FRAME_EDIT_BYTES } from 
 import {
   type DocumentProblem,
   problemError,
+  type Refusal,
   refusedChangeError,
   SyncFailure,
   toWriteProblem,
@@ -121,6 +122,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   #lossCount = 0
   #reconnectAtMs = NEVER
   #otherClientCount = 0
+  #isEveryoneDirect = false
   #sweepAtMs = NEVER
 
   // Getting in
@@ -190,12 +192,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         break
 
       case 'lost':
-        this.#lossCount += 1
-        if (input.refusal === undefined) {
-          this.#forgetConnection()
-        } else {
-          this.#interrupt(new SyncFailure('refused', input.refusal))
-        }
+        this.#handleLoss(input.refusal)
         break
 
       case 'othersChanged':
@@ -204,7 +201,22 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         this.#scheduleSweep()
         break
 
+      case 'pathChanged':
+        this.#isEveryoneDirect = input.isDirect
+        break
+
+      case 'writerLeft':
+        this.#schedule.hastenAdoption(this.#nowMs)
+        break
+
+      case 'edited':
+        if (this.#options.isOpenedByApplication && this.#copy.store?.isPersistent) {
+          this.#schedule.recordKeystroke(this.#nowMs)
+        }
+        break
+
       case 'changed':
+        this.#schedule.setInMemory(this.#options.content.saved === 'memory', this.#nowMs)
         if (this.#copy.isFrozen) {
           this.#stop(problemError('discarded'))
         }
@@ -273,8 +285,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
 
     if (this.#sweepAtMs <= this.#nowMs) {
-      this.#effects.push({ kind: 'send', frame: documentFrame('sweep'), expectsPage: false })
-      this.#scheduleSweep()
+      this.#sweep()
     }
   }
 
@@ -361,6 +372,16 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
+  #handleLoss(refusal: Refusal | undefined): void {
+    this.#lossCount += 1
+
+    if (refusal === undefined) {
+      this.#forgetConnection()
+    } else {
+      this.#interrupt(new SyncFailure('refused', refusal))
+    }
+  }
+
   /** Closes the socket, and opens another one later unless the failure is permanent. */
   #interrupt(failure: SyncFailure): void {
     const { problem, refusal } = failure
@@ -416,10 +437,20 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     this.#effects.push({ kind: 'edgeLost' })
   }
 
+  /** A client that answers on a direct link is alive, and says so there if it loses the edge. */
+  #sweep(): void {
+    if (!this.#isEveryoneDirect) {
+      this.#effects.push({ kind: 'send', frame: documentFrame('sweep'), expectsPage: false })
+    }
+
+    this.#scheduleSweep()
+  }
+
   /** Every client asks for sweeps, so the delay grows with their number. */
   #scheduleSweep(): void {
     const delayMs = SWEEP_INTERVAL_MS * this.#otherClientCount * (0.5 + this.#options.random())
-    this.#sweepAtMs = delayMs > 0 && this.#stopped === undefined ? this.#nowMs + delayMs : NEVER
+    const showsPeers = this.#options.isOpenedByApplication && this.#stopped === undefined
+    this.#sweepAtMs = delayMs > 0 && showsPeers ? this.#nowMs + delayMs : NEVER
   }
 
   #receiveFrame(frame: DocumentFrame): void {
@@ -901,10 +932,11 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     const isAllowed = this.#writeAccess === 'allowed'
     const result = isAllowed ? yield* run('appendEdit', update) : this.#rotationResult
 
+    const isStored = result === 'ok'
     this.#writeProblem = toWriteProblem(result)
-    schedule.recordAppend(this.#nowMs, { isRefused: this.#writeProblem !== undefined })
+    schedule.recordAppend(this.#nowMs, { isStored, isRefused: this.#writeProblem !== undefined })
 
-    return result === 'ok'
+    return isStored
   }
 
   /** Edits that wait for a rotation count too, because each of their turns tries that again. */
@@ -916,7 +948,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     // If our data model is newer than any in the log, we must not leave our edits to another
     // writer. Only an entry that we have signed tells outdated members to stop writing.
     const needsOwnEntry = this.#options.schema > this.#highestMemberSchema
-    return this.#schedule.nextAppendAtMs(this.#nowMs, { needsOwnEntry })
+    return this.#schedule.nextAppendAtMs({ needsOwnEntry })
   }
 
   #scheduleAppend(): void {
@@ -942,7 +974,9 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return undefined
     }
 
-    return this.#schedule.chooseAdoptionTime(nowMs)
+    // Peers sync with us when they or we are cut off. Their live edits count as the edge's.
+    const isAuthorConnected = from !== 'peer' && this.#phase !== 'unsynced'
+    return this.#schedule.chooseAdoptionTime(nowMs, { isAuthorConnected })
   }
 
   // ---- compacting -------------------------------------------------------------------------------

@@ -19,6 +19,9 @@ export interface SyncOptions {
   /** The version of the application's data model. */
   readonly schema: number
 
+  /** False for the catalogue and the background sync, where nobody types or sees other clients. */
+  readonly isOpenedByApplication: boolean
+
   /** True to undo the document's deletion, instead of giving up. */
   readonly wantsUndelete?: boolean | undefined
 
@@ -75,6 +78,8 @@ export interface ContentView {
     readonly position: LogPosition
     readonly checkpointSeq: number
     readonly pending: ReadonlySet<WaitingEdit & { readonly isOwn: boolean }>
+
+    readonly store: { readonly isPersistent: boolean } | undefined
 
     /** Why the last write to the device's storage has failed, if it has. */
     readonly failure: Error | undefined
@@ -231,6 +236,15 @@ export type SyncInput =
 
   /** The number of other clients that are connected to the document has changed. */
   | { readonly kind: 'othersChanged'; readonly count: number }
+
+  /** Says whether all of those clients answer on direct links. */
+  | { readonly kind: 'pathChanged'; readonly isDirect: boolean }
+
+  /** A client that has sent us live edits is no longer connected. */
+  | { readonly kind: 'writerLeft' }
+
+  /** This client is making an edit. `changed` follows once that is pending. */
+  | { readonly kind: 'edited' }
 
   /** Something in `members` or `content` has changed, for example because of an edit. */
   | { readonly kind: 'changed' }

@@ -222,7 +222,11 @@ export class HostileClient extends Member {
     return this.tell(victim, { kind: 'hello', version: 0, isOffline: true, stateVector })
   }
 
-  tellSealed(victim: Victim, kind: 'update' | 'presence', sealed: Uint8Array): Promise<void> {
+  tellSealed(
+    victim: Victim,
+    kind: 'update' | 'edit' | 'presence',
+    sealed: Uint8Array,
+  ): Promise<void> {
     return this.tell(victim, { kind, epoch: this.epochs.length - 1, roster: [], sealed })
   }
 

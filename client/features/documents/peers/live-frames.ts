@@ -1,12 +1,16 @@
-// Sends and receives what does not wait for the log: the edits and presence that the edge relays
-// between the connected clients, and the same from tabs and linked peers (peer-sync.ts).
+// Sends and receives what does not wait for the log: the live edits and presence of the connected
+// clients, and the same from tabs and from peers that are cut off (peer-sync.ts).
+//
+// A live frame takes the direct links if we have one to every other connected client. Otherwise the
+// edge relays it, which costs one message however many receive it. Whenever somebody may have missed
+// a frame, we *repeat* our presence and all edits that are not in the log yet.
 //
 // Losing any of it loses no edit, because every edit is also appended to the log. A writer keeps
 // the edits that arrive here as pending, because its own may depend on them.
 
 import { WireError } from '../../../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
-import { decode } from '../../../../protocol/core/base/formats/codec.ts'
+import { decode, encode } from '../../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../../protocol/core/identity/peer-id.ts'
@@ -16,9 +20,10 @@ import {
   documentFrame,
   parseSender,
   RELAYED_PRESENCE,
+  TIMED_PRESENCE,
 } from '../../../../protocol/features/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
-import { nowMs, setAlarm } from '../../../core/index.ts'
+import { nowMs, oncePerMicrotask, setAlarm } from '../../../core/index.ts'
 import { getExtensions } from '../../../core/internals.ts'
 import { reportUncaught } from '../local-document.ts'
 import type { Replica } from '../replica.ts'
@@ -27,7 +32,7 @@ import { isWellFormed, mergeInHalves } from '../yjs.ts'
 import type { PeerSync, SyncPeer } from './peer-sync.ts'
 import type { DocumentPresence } from './presence.ts'
 
-/** Where an update has come from. */
+/** Where an update has come from. `edge` includes the live edits that have taken a direct link. */
 export type UpdateSource = 'local' | 'edge' | SyncPeer
 
 export class LiveFrames {
@@ -41,6 +46,9 @@ export class LiveFrames {
 
   /** True from the loss of the edge until we are back among its clients. */
   isCutOff = false
+
+  /** True while the edge would not relay our edits, so that we must not bypass it. */
+  isMuted = false
 
   /** Sends our presence soon. Call it whenever somebody may lack it. */
   readonly announce = throttle(LIVE_PERIOD_MS.presence, () =>
@@ -58,10 +66,21 @@ export class LiveFrames {
   readonly #incoming = new SerialQueue()
   #isClosed = false
 
+  /** The addresses of the clients that have sent us live edits. */
+  readonly #writers = new Set<number | undefined>()
+
+  /** True until the edge has relayed a presence of ours, with which it names us to a newcomer. */
+  #needsIntroduction = true
+
+  /** What `reviewPath` and `handleAclChange` have last seen. */
+  #wasDirect = false
+  #epoch: number
+
   constructor(replica: Replica, presence: DocumentPresence) {
     const { host } = replica
     this.#replica = replica
     this.presence = presence
+    this.#epoch = replica.members.acl.epoch
 
     presence.events.add('presence', this.announce)
     presence.isHidden = ({ id, userId }) => {
@@ -124,7 +143,7 @@ export class LiveFrames {
   #sendEdits(updates: Uint8Array[]): void {
     const replica = this.#replica
 
-    this.#sendToEdge('edit', async (keys) => {
+    this.#sendLive('edit', async (keys) => {
       // A large edit reaches the others through the log.
       const update = mergeInHalves(updates)
       const maySend = update.length <= LIVE_BYTES_MAX && replica.status.writeAccess === 'allowed'
@@ -140,28 +159,76 @@ export class LiveFrames {
       return
     }
 
-    const seal = (keys: EpochKeys) => keys.seal(presenceUse(self.id), encoded)
-    this.#sendToEdge('presence', seal)
+    const timed = encode(TIMED_PRESENCE, { sentAtMs: nowMs(), encoded })
+    const seal = (keys: EpochKeys) => keys.seal(presenceUse(self.id), timed)
+    this.#sendLive('presence', seal)
     this.enqueue(this.#outgoing, () => this.peers?.forwardPresence(seal))
   }
 
   /** Sends nothing if we are alone, or if `seal` resolves to undefined. */
-  #sendToEdge(
-    kind: 'edit' | 'presence',
-    seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
-  ) {
+  #sendLive(kind: 'edit' | 'presence', seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>) {
     if (this.otherClientCount === 0) {
       return
     }
 
     this.enqueue(this.#outgoing, async () => {
-      const { keys } = this.#replica.members
+      const { keys, acl } = this.#replica.members
+      const { epoch } = acl
       const sealed = keys && (await seal(keys))
+      if (sealed === undefined) {
+        return
+      }
 
-      if (sealed !== undefined) {
-        this.#replica.connection?.send(documentFrame(kind, 0, sealed))
+      const needsEdge = kind === 'edit' ? this.isMuted : this.#needsIntroduction
+      if (!needsEdge && this.peers?.trySendToEveryone({ kind, epoch, sealed })) {
+        return
+      }
+
+      this.#replica.connection?.send(documentFrame(kind, 0, sealed))
+      if (kind === 'presence') {
+        this.#needsIntroduction = false
       }
     })
+  }
+
+  /** Nobody can apply our later live edits without these, which may be another writer's. */
+  readonly #repeat = oncePerMicrotask(() => {
+    this.announce()
+
+    const unlogged = this.otherClientCount > 0 && mergeOldest(this.#replica.local.copy.pending)
+    if (unlogged) {
+      this.#sendEdits([unlogged])
+    }
+  })
+
+  /** Call this when we may have gained or lost the direct link to a connected client. */
+  reviewPath(): void {
+    const isDirect = this.peers?.findEveryoneDirect() !== undefined
+    if (isDirect === this.#wasDirect) {
+      return
+    }
+
+    this.#wasDirect = isDirect
+    this.#replica.dispatch({ kind: 'pathChanged', isDirect })
+
+    // A link that has failed may have taken our last frames with it.
+    if (isDirect) {
+      this.announce()
+    } else {
+      this.#repeat()
+    }
+  }
+
+  handleAclChange(): void {
+    const { epoch } = this.#replica.members.acl
+    this.peers?.followAcl()
+    this.announce()
+
+    // The others drop the frames that were still on their way under the old keys.
+    if (epoch !== this.#epoch) {
+      this.#epoch = epoch
+      this.#repeat()
+    }
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -207,11 +274,18 @@ export class LiveFrames {
     local.onChange()
   }
 
+  /** Applies a connected client's live edit, whichever path it has taken. */
+  applyLive(update: Uint8Array, address: number | undefined, senderId: string | undefined): void {
+    const mayBeOwnTab = senderId === undefined || senderId === this.presence.self?.id
+
+    this.#writers.add(address)
+    this.applyUnlogged(update, 'edge', mayBeOwnTab)
+  }
+
   receive(frame: DocumentFrame): void {
     this.enqueue(this.#incoming, () => this.#receive(frame))
   }
 
-  /** In a `joined` frame, `number` counts the other clients. In the rest, it is an address. */
   async #receive({ kind, number, payload }: DocumentFrame): Promise<void> {
     const { presence } = this
 
@@ -234,15 +308,15 @@ export class LiveFrames {
         return this.#handleJoin(number)
 
       case 'left':
-        this.#setOtherClientCount(Math.max(0, this.otherClientCount - 1))
-        return presence.forgetRoute(number)
+        return this.#handleLeave(number)
+
+      case 'muted':
+        this.isMuted = number !== 0
+        return this.isMuted ? undefined : this.#repeat()
 
       case 'edit': {
         const update = await this.#decrypt((keys) => keys.openLive(payload))
-        const sender = presence.findSender(number)
-        const mayBeOwnTab = sender === undefined || sender.id === presence.self?.id
-
-        return this.applyUnlogged(update, 'edge', mayBeOwnTab)
+        return this.applyLive(update, number, presence.findSender(number)?.id)
       }
 
       case 'presence': {
@@ -252,12 +326,11 @@ export class LiveFrames {
           return this.#drop()
         }
 
+        this.reviewPath()
+
         const use = presenceUse(sender.id)
-        return presence.receive(
-          number,
-          sender,
-          await this.#decrypt((keys) => keys.open(use, relayed.sealed)),
-        )
+        const timed = await this.#decrypt((keys) => keys.open(use, relayed.sealed))
+        return presence.receive(number, sender, timed, 'relay')
       }
 
       default:
@@ -290,24 +363,30 @@ export class LiveFrames {
       await replica.idle()
     }
 
+    this.#needsIntroduction = true
     this.#setOtherClientCount(otherClientCount)
     this.#setCutOff(false)
-    this.announce()
-
-    // A newcomer cannot apply our later live edits without those that are not in the log yet.
-    const unlogged = otherClientCount > 0 && mergeOldest(replica.local.copy.pending)
-    if (unlogged) {
-      this.#sendEdits([unlogged])
-    }
+    this.#repeat()
 
     this.peers?.joinHiddenRoomIfShared()
     getExtensions(replica.host).onDocumentJoin?.(replica.id)
+  }
+
+  #handleLeave(address: number): void {
+    this.presence.forgetRoute(address)
+    this.#setOtherClientCount(Math.max(0, this.otherClientCount - 1))
+
+    if (this.#writers.delete(address)) {
+      this.#replica.dispatch({ kind: 'writerLeft' })
+    }
   }
 
   handleEdgeLoss(): void {
     this.enqueue(this.#incoming, () => {
       this.#setOtherClientCount(0)
       this.presence.forgetAllSockets()
+      this.#writers.clear()
+      this.isMuted = false
       this.#setCutOff(true)
     })
   }
@@ -315,6 +394,7 @@ export class LiveFrames {
   #setOtherClientCount(count: number): void {
     this.otherClientCount = count
     this.#replica.dispatch({ kind: 'othersChanged', count })
+    this.reviewPath()
   }
 
   #setCutOff(isCutOff: boolean): void {

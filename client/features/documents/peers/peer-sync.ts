@@ -1,5 +1,6 @@
 // Syncs a document without going through the edge. This identity's tabs always sync with each other
 // in this way. Linked members do so only while at least one of them is cut off from the edge.
+// Otherwise their links carry only live frames (live-frames.ts).
 //
 // Two peers greet each other with their Yjs state vectors, send each other what is missing, and
 // then forward every new update. Each message also carries the ACL entries that its receiver
@@ -42,6 +43,7 @@ import {
   extendCore,
   getConnectivity,
   getExtensions,
+  getLinks,
   getRooms,
   openTabChannel,
   toContact,
@@ -66,7 +68,7 @@ export interface SyncPeer {
   readonly id: Uint8Array
 
   /** The peer's last greeting, which shows that it has the document open. */
-  greeting?: Pick<Greeting, 'isOffline'>
+  greeting?: Pick<Greeting, 'isOffline' | 'version'>
 
   /** How many ACL entries the peer has reported, or we have sent it since. */
   aclVersion: number
@@ -84,7 +86,8 @@ interface Greeting {
 }
 
 interface SealedMessage {
-  readonly kind: 'update' | 'presence'
+  /** An `edit` is a live edit, exactly as the edge would relay it. */
+  readonly kind: 'update' | 'edit' | 'presence'
   readonly epoch: number
 
   /** The ACL entries that the receiver lacks. It may need them to obtain the keys. */
@@ -107,6 +110,7 @@ const getSharedLinks = oncePer((host: FeatureHost) => {
   })
 
   host.peers.onMessage((from, bytes) => tellEach((document) => document.receiveOnLink(from, bytes)))
+  getLinks(host).onChange(() => tellEach(({ replica }) => replica.live.reviewPath()))
   getRooms(host).onMembersChange(() => tellEach((document) => document.followRoom()))
   extendCore(host, {
     onBlockChange: () => tellEach(({ replica }) => replica.live.presence.refresh()),
@@ -126,6 +130,9 @@ export class PeerSync {
 
   /** The peers that count as present in the room, by connection id. */
   readonly #present = new Map<string, Endpoint>()
+
+  /** The version of our ACL when `followAcl` last greeted the peers. */
+  #greetedVersion: number
 
   #tabChannel: BroadcastChannel | undefined
   #hiddenRoom: Promise<(() => void) | undefined> | undefined
@@ -149,6 +156,7 @@ export class PeerSync {
     const { self, waypost } = replica.host
     this.replica = replica
     this.#tag = tag
+    this.#greetedVersion = replica.members.acl.version
     replica.live.peers = this
 
     // Only an identity that is stored on the device can be in use in other tabs too.
@@ -186,13 +194,15 @@ export class PeerSync {
       this.#add('peer', endpoint)
       this.followRoom()
     }
+
+    this.replica.live.reviewPath()
   }
 
   #add(kind: SyncPeer['kind'], endpoint: Endpoint): SyncPeer {
     const peer = { kind, endpoint, id: parsePeerId(endpoint.id), aclVersion: 0 }
     this.#peers.set(endpoint.connectionId, peer)
 
-    if (this.replica.live.isCutOff || kind === 'tab') {
+    if (this.replica.live.isCutOff || kind === 'tab' || this.#present.has(endpoint.connectionId)) {
       this.#greet(peer)
     }
 
@@ -260,7 +270,8 @@ export class PeerSync {
 
     if (!isPresent) {
       this.#present.delete(connectionId)
-      return this.#hidePresence(endpoint)
+      this.#hidePresence(endpoint)
+      return this.replica.live.reviewPath()
     }
 
     this.#present.set(connectionId, endpoint)
@@ -274,12 +285,53 @@ export class PeerSync {
   }
 
   /** Call this when the ACL changes. A removed member's link stays, but its presence must go. */
-  hideExcludedPeers(): void {
+  followAcl(): void {
+    const { members, live } = this.replica
+    const isNewVersion = members.keys !== undefined && members.acl.version !== this.#greetedVersion
+    if (isNewVersion) {
+      this.#greetedVersion = members.acl.version
+    }
+
     for (const peer of this.#peers.values()) {
       if (!this.#maySyncWith(peer)) {
         this.#hidePresence(peer.endpoint)
+      } else if (isNewVersion && !live.isCutOff && this.#present.has(peer.endpoint.connectionId)) {
+        this.#greet(peer)
       }
     }
+
+    live.reviewPath()
+  }
+
+  /** Returns all other clients that are connected to the edge, if each can take live frames. */
+  findEveryoneDirect(): Set<SyncPeer> | undefined {
+    const { presence, otherClientCount } = this.replica.live
+    const peers = new Set<SyncPeer>()
+
+    for (const { id, connectionId } of presence.senders.values()) {
+      const peer = this.#peers.get(connectionId)
+      if (peer?.endpoint.id !== id || !this.#takesLiveFrames(peer)) {
+        return undefined
+      }
+
+      peers.add(peer)
+    }
+
+    return peers.size > 0 && peers.size === otherClientCount ? peers : undefined
+  }
+
+  /**
+   * The peer needs our version of the ACL, to know our role and our keys. It must be in the room
+   * even on an open edge, because that is where a ban shows while nobody talks to the log.
+   */
+  #takesLiveFrames(peer: SyncPeer): boolean {
+    const { host, members } = this.replica
+    const { greeting, endpoint } = peer
+
+    const isUpToDate = greeting?.version === members.acl.version && !greeting.isOffline
+    const isAdmitted = this.#present.has(endpoint.connectionId) && this.#maySyncWith(peer)
+
+    return isUpToDate && isAdmitted && getLinks(host).find(endpoint)?.isDirectInUse === true
   }
 
   // ---- what a peer may do -----------------------------------------------------------------------
@@ -383,6 +435,16 @@ export class PeerSync {
         stateVector: encodeStateVector(doc),
       })
     }
+  }
+
+  /** Returns false, and sends nothing, if the live frame has to go through the edge. */
+  trySendToEveryone(frame: Omit<SealedMessage, 'roster'>): boolean {
+    const peers = this.findEveryoneDirect()
+    for (const peer of peers ?? []) {
+      this.#send(peer, { ...frame, roster: [] })
+    }
+
+    return peers !== undefined
   }
 
   async forwardUpdate(update: Uint8Array, source: UpdateSource): Promise<void> {
@@ -496,8 +558,9 @@ export class PeerSync {
     { kind, version, isOffline, stateVector }: Greeting,
   ): Promise<void> {
     const { doc, local, live, status } = this.replica
-    peer.greeting = { isOffline }
+    peer.greeting = { isOffline, version }
     peer.aclVersion = version
+    live.reviewPath()
 
     if (kind === 'hello') {
       this.#greet(peer, 'answer')
@@ -506,10 +569,11 @@ export class PeerSync {
     // The Y.Doc may have edits that we must keep to ourselves. We send even an empty update,
     // because it carries the ACL entries that the peer lacks.
     const hasOnlyLoggedEdits = local.copy.pending.size === 0
-    const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || status.writeAccess === 'allowed')
+    const mayWrite = status.writeAccess === 'allowed' && !live.isMuted
+    const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || mayWrite)
     await this.#sendUpdate(peer, mayShare ? encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE)
 
-    // Once both of us reach the edge again, the peer's presence comes from there, not by the link.
+    // Once both of us reach the edge again, the peer's presence belongs to its socket there.
     if (!this.#receivers.includes(peer)) {
       this.#hidePresence(peer.endpoint)
     }
@@ -531,18 +595,24 @@ export class PeerSync {
 
     // Knowing a group's current keys is the only proof that the sender still has access.
     const { group } = members
-    const keys = group ? members.keys : members.epochs[epoch]
+    const needsCurrentKeys = group !== undefined || kind === 'edit'
+    const keys = needsCurrentKeys ? members.keys : members.epochs[epoch]
 
-    if (kind === 'update') {
-      const update = await (group ? keys?.openLive(sealed) : keys?.open('peer', sealed))
+    if (kind !== 'presence') {
+      const update = await (needsCurrentKeys ? keys?.openLive(sealed) : keys?.open('peer', sealed))
       const mayWrite = this.#findListedRole(peer) !== 'read' && this.#hasRight(peer, 'send')
+      if (update === undefined || !mayWrite || !this.#maySyncWith(peer)) {
+        return
+      }
 
-      if (update !== undefined && mayWrite && this.#maySyncWith(peer)) {
+      if (kind === 'edit') {
+        live.applyLive(update, live.presence.findAddress(peer.endpoint), peer.endpoint.id)
+      } else {
         live.applyUnlogged(update, peer, peer.kind === 'tab')
       }
     } else if (peer.kind === 'peer') {
       const { id, connectionId } = peer.endpoint
-      const encoded = await keys?.open(presenceUse(id), sealed)
+      const timed = await keys?.open(presenceUse(id), sealed)
       const isAccepted = this.#maySyncWith(peer) && this.#hasRight(peer, 'presence')
 
       // Only the application's room names its members' users.
@@ -551,8 +621,14 @@ export class PeerSync {
         ? toContact(inRoom)
         : { id, userId: getExtensions(host).userOfKey?.(id) }
 
-      if (encoded !== undefined && isAccepted && this.#receivers.includes(peer)) {
-        live.presence.receive(connectionId, { ...sender, connectionId }, encoded)
+      if (timed === undefined || !isAccepted) {
+        return
+      }
+
+      if (this.#receivers.includes(peer)) {
+        live.presence.receive(connectionId, { ...sender, connectionId }, timed, 'direct')
+      } else {
+        live.presence.receiveShortcut({ id, connectionId }, timed)
       }
     }
   }
@@ -581,7 +657,7 @@ function isWellFormed(message: Greeting | SealedMessage): boolean {
   }
 
   const { kind, epoch, roster: entries, sealed } = message
-  const isKnownKind = kind === 'update' || kind === 'presence'
+  const isKnownKind = ['update', 'edit', 'presence'].includes(kind)
   const areAllBytes = [sealed, ...entries].every((value) => value instanceof Uint8Array)
 
   return isKnownKind && Number.isInteger(epoch) && Array.isArray(entries) && areAllBytes

@@ -5,12 +5,16 @@
 // has sent it, and the sender's id is part of the encryption, so neither a member nor the edge can
 // pass off a presence as somebody else's. There are no timers: a peer is listed until its last
 // route closes. It has two while it or this client is losing or regaining the edge.
+//
+// A peer that has the edge may send its presence over a link too, as a shortcut. That counts for
+// its socket's route, so the edge still decides who is listed, and as which user.
 
 import { isServerUser } from '../../../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
 import { equalBytes, WireError } from '../../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
-import type { Sender } from '../../../../protocol/features/documents/frames.ts'
+import { decode } from '../../../../protocol/core/base/formats/codec.ts'
+import { type Sender, TIMED_PRESENCE } from '../../../../protocol/features/documents/frames.ts'
 import {
   DOCUMENT_MEMBERS_MAX,
   DOCUMENT_PRESENCE_BYTES_MAX,
@@ -38,6 +42,7 @@ interface Received {
 
   /** The encoded form of the peer's presence, which is cheap to compare. */
   readonly encoded: Uint8Array
+  readonly sentAtMs: number
 }
 
 /** Each tab is listed by itself. */
@@ -65,6 +70,9 @@ export class DocumentPresence {
 
   /** Who is behind each socket at the edge, by its address. */
   readonly #senders = new Map<number, Sender>()
+
+  /** Shortcuts that have arrived before the edge has named their sender, by connection id. */
+  readonly #earlyShortcuts = new Map<Route, { from: Sender; timed: Uint8Array }>()
 
   /** What the edge last said about each peer id. It names a linked peer's user during an outage. */
   readonly #lastSenders = new BoundedMap<string, Sender>(DOCUMENT_MEMBERS_MAX)
@@ -96,21 +104,54 @@ export class DocumentPresence {
     if (named !== undefined) {
       this.#senders.set(address, named)
       this.#lastSenders.set(named.id, named)
+
+      const early = this.#earlyShortcuts.get(named.connectionId)
+      if (early !== undefined) {
+        this.#earlyShortcuts.delete(named.connectionId)
+        this.receiveShortcut(early.from, early.timed)
+      }
     }
 
     return this.#senders.get(address)
   }
 
+  /** The other clients at the edge, as far as it has named them. */
+  get senders(): ReadonlyMap<number, Sender> {
+    return this.#senders
+  }
+
+  /** Returns the address of a peer's newest socket. */
+  findAddress(peer: Sender): number | undefined {
+    const key = toPeerKey(peer)
+    return [...this.#senders].findLast(([, sender]) => toPeerKey(sender) === key)?.[0]
+  }
+
+  receiveShortcut(from: Sender, timed: Uint8Array): void {
+    const address = this.findAddress(from)
+
+    if (address !== undefined) {
+      this.receive(address, this.#senders.get(address) as Sender, timed, 'direct')
+    } else if (timed.length <= LIVE_BYTES_MAX) {
+      this.#earlyShortcuts.set(from.connectionId, { from, timed })
+    }
+  }
+
   /** An empty presence means that its sender has left. Throws a WireError if it is malformed. */
-  receive(route: Route, from: Sender, encoded: Uint8Array): void {
+  receive(route: Route, from: Sender, timed: Uint8Array, via: 'direct' | 'relay'): void {
+    // An overtaken presence has outdated content, but may bring its sender's new claims.
+    const arrived = decode(TIMED_PRESENCE, timed)
+    const known = this.#received.get(route)
+    const isOvertaken = known !== undefined && known.sentAtMs > arrived.sentAtMs
+    const { encoded, sentAtMs } = isOvertaken ? known : arrived
+
     if (encoded.length === 0) {
       return this.#setReceived(route, undefined)
     }
 
     // A link may not know its peer's user, so we fall back on what the edge last said about it.
-    const isDirect = typeof route === 'string'
+    const isLink = typeof route === 'string'
     const fromEdge = this.#lastSenders.get(from.id)
-    const isUnnamed = isDirect && from.userId === undefined
+    const isUnnamed = isLink && from.userId === undefined
     const sender = isUnnamed && fromEdge ? { ...fromEdge, connectionId: from.connectionId } : from
 
     // With logins, the application may rely on `userId`, so we wait for the edge to name the peer.
@@ -124,15 +165,16 @@ export class DocumentPresence {
       isSelf: false,
       isServer: isServerUser(sender),
       state: 'connected',
-      via: isDirect ? 'direct' : 'relay',
+      via: isOvertaken ? known.peer.via : via,
       presence: parsePresence(encoded),
     } as RoomPeer<Presence>
 
-    this.#setReceived(route, { peer, encoded })
+    this.#setReceived(route, { peer, encoded, sentAtMs })
   }
 
   forgetRoute(route: Route): void {
     this.#senders.delete(route as number)
+    this.#earlyShortcuts.delete(route)
     this.#setReceived(route, undefined)
   }
 

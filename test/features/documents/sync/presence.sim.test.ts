@@ -10,6 +10,7 @@ import {
   documentFrame,
   encodeSender,
   RELAYED_PRESENCE,
+  TIMED_PRESENCE,
 } from '../../../../protocol/features/documents/frames.ts'
 import { FakeResponse } from '../../../sim/clients/platform/http.ts'
 import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../../../sim/clients/team.ts'
@@ -172,8 +173,10 @@ it('knows its own user by the time that it is online', async () => {
   expect(userId).toBe('ada')
 })
 
-const sealPresence = ({ keys, tab }: HostileClient, presence: object) =>
-  keys.seal(presenceUse(tab.waypost.id), encodeCbor([presence], 'message'))
+function sealPresence({ keys, tab }: HostileClient, presence?: object) {
+  const encoded = presence ? encodeCbor([presence], 'message') : new Uint8Array()
+  return keys.seal(presenceUse(tab.waypost.id), encode(TIMED_PRESENCE, { sentAtMs: 0, encoded }))
+}
 
 it("the edge cannot pass off one member's presence as another's", async () => {
   const { scene, team, ada } = await startScene()
@@ -212,7 +215,7 @@ it('lists a linked peer once it knows its user, and refuses an oversized presenc
   expect(ada.document.peers).toEqual([])
 
   // The edge names the sender of each presence that it relays. An empty one means "left".
-  const left = await bob.keys.seal(presenceUse(bob.tab.waypost.id), new Uint8Array())
+  const left = await sealPresence(bob)
   bob.send(documentFrame('presence', 0, left))
   await team.advance(SECOND)
 
