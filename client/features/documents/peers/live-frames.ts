@@ -47,7 +47,10 @@ export class LiveFrames {
   /** True from the loss of the edge until we are back among its clients. */
   isCutOff = false
 
-  /** True while the edge would not relay our edits, so that we must not bypass it. */
+  /**
+   * True while the edge would not relay our edits, so that we must not bypass it. This outlasts the
+   * socket, which the edge may have closed for the same reason.
+   */
   isMuted = false
 
   /** Sends our presence soon. Call it whenever somebody may lack it. */
@@ -221,6 +224,7 @@ export class LiveFrames {
 
   handleAclChange(): void {
     const { epoch } = this.#replica.members.acl
+    this.#unmuteIfCutOff()
     this.peers?.followAcl()
     this.announce()
 
@@ -292,6 +296,8 @@ export class LiveFrames {
     switch (kind) {
       // The edge says with which user and claims it introduces us. We do not believe another id.
       case 'self': {
+        this.#unmuteIfCutOff()
+
         const { self } = presence
         const sender = parseSender(payload)
         if (self !== undefined && self.id === sender?.id) {
@@ -386,9 +392,13 @@ export class LiveFrames {
       this.#setOtherClientCount(0)
       this.presence.forgetAllSockets()
       this.#writers.clear()
-      this.isMuted = false
       this.#setCutOff(true)
     })
+  }
+
+  /** What the edge has said about our last socket does not hold for a new socket or a new role. */
+  #unmuteIfCutOff(): void {
+    this.isMuted &&= !this.isCutOff
   }
 
   #setOtherClientCount(count: number): void {

@@ -469,9 +469,13 @@ export class PeerSync {
    * to prove that, as it does for live edits.
    */
   #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
-    const { members } = this.replica
+    const { members, live } = this.replica
 
     return this.#sendSealed(peer, 'update', async (keys) => {
+      if (live.isMuted && peer.kind === 'peer') {
+        return NO_BYTES
+      }
+
       if (members.group === undefined) {
         return keys.seal('peer', update)
       }
@@ -569,8 +573,7 @@ export class PeerSync {
     // The Y.Doc may have edits that we must keep to ourselves. We send even an empty update,
     // because it carries the ACL entries that the peer lacks.
     const hasOnlyLoggedEdits = local.copy.pending.size === 0
-    const mayWrite = status.writeAccess === 'allowed' && !live.isMuted
-    const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || mayWrite)
+    const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || status.writeAccess === 'allowed')
     await this.#sendUpdate(peer, mayShare ? encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE)
 
     // Once both of us reach the edge again, the peer's presence belongs to its socket there.

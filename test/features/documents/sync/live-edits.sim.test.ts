@@ -88,7 +88,7 @@ describe('direct links', () => {
   })
 
   it.each(['writer', 'reader', 'demoted writer', 'removed writer', 'read-only token'])(
-    'bring the live edit of a modified client only if it may write: %s',
+    'bring the edits of a modified client only if it may write: %s',
     async (who) => {
       const { scene, team, ada } = await startScene({ hasLinks: true })
       const access = { readOnly: who === 'read-only token' ? [scene.id] : [] }
@@ -103,10 +103,12 @@ describe('direct links', () => {
       }
 
       const update = updateOf(1, (doc) => doc.getText().insert(0, 'E'))
+      const other = updateOf(2, (doc) => doc.getText().insert(0, 'E'))
       await eve.tellSealed(ada, 'edit', await eve.keys.sealLive(update, true))
+      await eve.tellSealed(ada, 'update', await eve.keys.seal('peer', other))
       await team.advance(SECOND)
 
-      expect(ada.text).toBe(who === 'writer' ? 'E' : '')
+      expect(ada.text).toBe(who === 'writer' ? 'EE' : '')
     },
   )
 

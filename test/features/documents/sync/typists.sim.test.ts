@@ -52,13 +52,14 @@ it('eight typists append little more than one would, even if their leader crashe
 })
 
 it('an edit that the leader leaves out stays unsaved until its author appends it', async () => {
-  const { scene, log, writers, typeFor } = await startCrowd(4)
+  const { scene, team, log, writers, typeFor } = await startCrowd(4)
   const [leader, author] = writers as [DocumentCopy, DocumentCopy]
   scene.wire(author).toEdge = (frame, pass) => frameKind(frame) === 'edit' || pass(frame)
 
   await typeFor(1, [leader])
   await insert(author, 'mine')
-  await typeFor(6, [leader])
+  await typeFor(2, [leader])
+  await team.advance(4 * SECOND)
   expect([log.head.seq, author.document.saved]).toEqual([2, 'device'])
 
   await typeFor(6, [leader])
