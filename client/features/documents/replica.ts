@@ -246,7 +246,7 @@ export class Replica {
       },
 
       onFrame: (frame: DocumentFrame) => {
-        if (['page', 'denied', 'checkpointWanted'].includes(frame.kind)) {
+        if (['page', 'denied', 'checkpointWanted', 'swept'].includes(frame.kind)) {
           this.dispatch({ kind: 'frame', frame })
         } else if (frame.kind === 'share' && shares !== undefined) {
           shares.onShare(frame.payload)

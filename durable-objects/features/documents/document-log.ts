@@ -30,6 +30,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   type DocumentFrame,
+  documentFrame,
   parseDocumentFrame,
 } from '../../../protocol/features/documents/frames.ts'
 import {
@@ -262,9 +263,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    // With `sweep`, a client asks us to close the sockets that have stopped pinging.
     if (frame.kind === 'sweep') {
-      this.sockets.sweep()
+      this.#sweep(client)
       return
     }
 
@@ -273,6 +273,27 @@ export class DocumentLog extends SocketObject<LogSettings> {
     }
 
     return this.#passToServer(client, frame)
+  }
+
+  /**
+   * Closes the sockets that have stopped pinging, and tells everyone when the next one could be
+   * silent or out of its lease. That is free, and spares the other members their sweeps.
+   */
+  #sweep(caller: LogClient): void {
+    const { sockets } = this
+    sockets.sweep()
+    if (!caller.record.getsLiveFrames) {
+      return
+    }
+
+    const endsAtMs = [...sockets.all.keys()].map((socket) => {
+      const pingedAtMs = this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime()
+      const silentAtMs = (pingedAtMs ?? sockets.tagsOf(socket).openedAtMs ?? 0) + SILENCE_MS
+      return Math.min(silentAtMs, sockets.leaseOf(socket)?.untilMs ?? silentAtMs)
+    })
+
+    const pauseMs = Math.max(0, Math.ceil(Math.min(...endsAtMs) - Date.now()))
+    this.#server.broadcast(documentFrame('swept', pauseMs))
   }
 
   /**

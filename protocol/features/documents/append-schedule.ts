@@ -8,9 +8,9 @@
 // these edits, and appends them, in two cases:
 //
 // - Each entry *carries* everybody's edits. The author of the newest entry is the leader, and goes
-//   on appending while it types. Other typists, and all writers of a crowded document, wait a little
-//   longer than its period, so they find their edits in the log and have nothing to append. If the
-//   leader stops or leaves them out, the first writer whose wait ends becomes the leader.
+//   on appending while it types. Other typists, and all writers of a crowded document, wait a
+//   little longer than its period, so they find their edits in the log and have nothing to append.
+//   If the leader stops or leaves them out, the first writer whose wait ends becomes the leader.
 // - If an edit stays out of the log, for example because its author has crashed, any writer
 //   *adopts* it, because its own edits may depend on it.
 //
@@ -39,7 +39,7 @@ const ALL_EDITS = Number.POSITIVE_INFINITY
 
 /**
  * A user is typing while this many keystrokes lie within the window, which outlasts the pauses
- * between phrases. Edits that are closer than `apartMs` count as one, since one action can make many.
+ * between phrases. Edits that are closer than `apartMs` come from one action, and count once.
  */
 const TYPING = { keystrokes: 5, windowMs: 15_000, apartMs: 100 } as const
 /** The longest wait of a typist's edit. With its way to the edge, that makes 30 seconds. */
@@ -115,8 +115,8 @@ export class AppendSchedule {
   }
 
   /**
-   * Returns when the next entry is due, or `NEVER`. With `needsOwnEntry`, our edits wait neither for
-   * a leader nor for further keystrokes.
+   * Returns when the next entry is due, or `NEVER`. With `needsOwnEntry`, our edits wait neither
+   * for a leader nor for further keystrokes.
    */
   nextAppendAtMs({ needsOwnEntry }: { needsOwnEntry: boolean }): number {
     const backlog = summarize(this.#edits)
@@ -179,14 +179,18 @@ export class AppendSchedule {
       this.#keystrokesAtMs = []
     }
 
-    // Our edits may depend on a typist's, without which nobody could read them from the log.
-    if (this.#mayCarry && edits.some(isInNextEntry)) {
+    // Our edits may depend on a typist's, without which nobody could read them from the log. The
+    // author of a larger batch appends it promptly, so carrying that pays only in a crowd.
+    const { othersBytes, firstAdoptionAtMs } = summarize(edits)
+    const isWorthCarrying = this.#isCrowded || othersBytes <= TYPING_BYTES_MAX
+
+    if (isWorthCarrying && this.#mayCarry && edits.some(isInNextEntry)) {
       this.#today.carriedBytes += takeOverEdits(edits, ALL_EDITS)
       return
     }
 
     // Once one edit is overdue, the rest of its author's batch shares the entry.
-    const isOverdue = summarize(edits).firstAdoptionAtMs <= nowMs
+    const isOverdue = firstAdoptionAtMs <= nowMs
     const adoptedBytes = isUrgent || isOverdue ? takeOverEdits(edits, ALL_EDITS) : 0
     if (adoptedBytes > 0) {
       this.#today.adoptedBytes += adoptedBytes

@@ -89,6 +89,8 @@ const TYPES = {
    * client must not send them over links meanwhile.
    */
   muted: 0x98,
+  /** Follows anybody's `sweep`. Number: for how many milliseconds another would find nothing. */
+  swept: 0x99,
 } as const
 
 /**

@@ -73,10 +73,10 @@ const KEY_RETRY_MS = 1_000
 const KEY_REQUESTS_BETWEEN_PAUSES = 4
 
 /**
- * The edge hibernates, so it looks for dead sockets only when a client asks it to sweep them. This
- * is the average interval at which some client of a document does.
+ * The edge hibernates, so it looks for dead sockets only when a client asks it to sweep them. Once
+ * a sweep could find something, some client of the document asks within about this time.
  */
-const SWEEP_INTERVAL_MS = 15_000
+const SWEEP_SPREAD_MS = 15_000
 
 type Steps<Result = void> = Generator<Job, Result, unknown>
 
@@ -446,11 +446,13 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     this.#scheduleSweep()
   }
 
-  /** Every client asks for sweeps, so the delay grows with their number. */
-  #scheduleSweep(): void {
-    const delayMs = SWEEP_INTERVAL_MS * this.#otherClientCount * (0.5 + this.#options.random())
-    const showsPeers = this.#options.isOpenedByApplication && this.#stopped === undefined
-    this.#sweepAtMs = delayMs > 0 && showsPeers ? this.#nowMs + delayMs : NEVER
+  /** Every client may ask for the next sweep, so the random delay grows with their number. */
+  #scheduleSweep(pauseMs = SWEEP_SPREAD_MS / 2): void {
+    const { isOpenedByApplication, random } = this.#options
+    const spreadMs = SWEEP_SPREAD_MS * this.#otherClientCount
+    const showsPeers = isOpenedByApplication && spreadMs > 0 && this.#stopped === undefined
+
+    this.#sweepAtMs = showsPeers ? this.#nowMs + pauseMs + spreadMs * random() : NEVER
   }
 
   #receiveFrame(frame: DocumentFrame): void {
@@ -458,6 +460,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       this.#queue.push({ kind: 'reading', steps: this.#handleDenial(frame) })
     } else if (frame.kind === 'checkpointWanted') {
       this.#queueCompaction(frame.number)
+    } else if (frame.kind === 'swept') {
+      this.#scheduleSweep(frame.number)
     } else {
       // Once we have read everything, a further page means that somebody has appended an entry.
       if (this.#phase === 'current') {

@@ -228,7 +228,7 @@ export type Job = {
 export type SyncInput =
   | { readonly kind: 'connect' }
 
-  /** A frame of the kind `page`, `denied` or `checkpointWanted`. */
+  /** A frame of the kind `page`, `denied`, `checkpointWanted` or `swept`. */
   | { readonly kind: 'frame'; readonly frame: DocumentFrame }
 
   /** The socket has lost its connection. It reconnects by itself, unless it was refused. */

@@ -2,8 +2,8 @@
 // clients, and the same from tabs and from peers that are cut off (peer-sync.ts).
 //
 // A live frame takes the direct links if we have one to every other connected client. Otherwise the
-// edge relays it, which costs one message however many receive it. Whenever somebody may have missed
-// a frame, we *repeat* our presence and all edits that are not in the log yet.
+// edge relays it, which costs one message however many receive it. Whenever somebody may have
+// missed a frame, we *repeat* our presence and all edits that are not in the log yet.
 //
 // Losing any of it loses no edit, because every edit is also appended to the log. A writer keeps
 // the edits that arrive here as pending, because its own may depend on them.
@@ -32,7 +32,7 @@ import { isWellFormed, mergeInHalves } from '../yjs.ts'
 import type { PeerSync, SyncPeer } from './peer-sync.ts'
 import type { DocumentPresence } from './presence.ts'
 
-/** Where an update has come from. `edge` includes the live edits that have taken a direct link. */
+/** Where an update has come from. `edge` includes live edits that have taken a direct link. */
 export type UpdateSource = 'local' | 'edge' | SyncPeer
 
 export class LiveFrames {

@@ -148,6 +148,16 @@ describe('direct links', () => {
   })
 })
 
+it('a relayed pair sweeps only when one of them could be silent', async () => {
+  const { team, ada, bob, sent } = await startPair({ relayOnly: true })
+
+  await team.advance(3 * MINUTE)
+  expect(sent.length).toBeLessThanOrEqual(9)
+
+  bob.tab.page.suspend()
+  await team.until(() => ada.document.peers.length === 0, 46 * SECOND)
+})
+
 describe("a typist's edits", () => {
   it.each([1, 2])('share an entry for up to 30 s, with %i typing and pausing', async (count) => {
     const { scene, team, ada, bob, typePhrase } = await startPair()

@@ -69,6 +69,7 @@ function createState(memberChanges: object) {
     rows: [] as LogRow[],
     position: { seq: 1, digest: ZERO_HASH },
     checkpointSeq: 0,
+    store: { isPersistent: true },
     pending: new Set<WaitingEdit & { isOwn: true }>(),
   }
 
@@ -90,7 +91,13 @@ function createState(memberChanges: object) {
 
 function createHost(memberChanges: object = {}) {
   const { members, copy, results } = createState(memberChanges)
-  const options = { members, content: { copy }, schema: 0, random: () => 0.5 }
+  const options = {
+    members,
+    content: { copy },
+    schema: 0,
+    isOpenedByApplication: true,
+    random: () => 0.5,
+  }
   const machine = new SyncMachine(options as unknown as SyncOptions)
 
   const host = {
@@ -244,6 +251,21 @@ describe('appending', () => {
 
     expect(host.wake()).toBe(APPEND_DELAY_MS)
     expect(host.count('appendEdit')).toBe(1)
+  })
+
+  it("appends a typist's edits at once when the page is hidden", () => {
+    const host = createSyncedHost()
+    for (let key = 0; key < 10; key++) {
+      host.dispatch({ kind: 'edited' })
+      host.edit()
+      host.nowMs += 1_000
+      host.dispatch({ kind: 'wake' })
+    }
+
+    expect(host.count('appendEdit')).toBe(1)
+
+    host.dispatch({ kind: 'flush' })
+    expect(host.count('appendEdit')).toBe(2)
   })
 
   it('reports refused edits until none is left to append', () => {
