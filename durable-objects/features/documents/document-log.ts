@@ -305,14 +305,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
     client: LogClient,
     edit: DocumentFrame,
   ): Promise<void> | undefined {
-    const relayIfAllowed = () => {
+    const relayIfOpen = () => {
       const hasClosed = this.sockets.getState(socket) === undefined
       return hasClosed ? undefined : this.#passToServer(client, edit)
     }
 
     // The token of a new socket may still be being checked.
     const tokenCheck = this.sockets.getPendingCheck(socket)
-    return tokenCheck === undefined ? relayIfAllowed() : tokenCheck.then(relayIfAllowed)
+    return tokenCheck === undefined ? relayIfOpen() : tokenCheck.then(relayIfOpen)
   }
 
   #passToServer(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {

@@ -1,7 +1,7 @@
 // Peer-to-peer sync must not let a peer do anything that the edge would forbid. The peers have
 // direct links, and reach the edge through a proxy that the tests switch off.
 
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../../client/core/client.ts'
 import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import { getConnectivity } from '../../../../client/core/internals.ts'
@@ -12,6 +12,7 @@ import {
   type RoomDocument,
   type SharedDocument,
 } from '../../../../client/features/documents/index.ts'
+import { LiveFrames } from '../../../../client/features/documents/peers/live-frames.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
@@ -37,6 +38,20 @@ beforeAll(async () => {
   edges = { open, closed }
 })
 afterAll(() => Promise.all(Object.values(edges).map((edge) => edge.stop())))
+
+// These clients ignore it when the edge mutes them, as a modified one would.
+beforeEach(() => {
+  const { receive } = LiveFrames.prototype
+  LiveFrames.prototype.receive = function (frame) {
+    if (frame.kind !== 'muted') {
+      receive.call(this, frame)
+    }
+  }
+
+  return () => {
+    LiveFrames.prototype.receive = receive
+  }
+})
 
 /** A client that cannot save its edits takes nine seconds to close, so the next test goes ahead. */
 const closings: Promise<unknown>[] = []
