@@ -216,10 +216,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         break
 
       case 'changed':
-        this.#schedule.setInMemory(this.#options.content.saved === 'memory', this.#nowMs)
-        if (this.#copy.isFrozen) {
-          this.#stop(problemError('discarded'))
-        }
+        this.#handleChange()
         break
 
       case 'flush':
@@ -240,11 +237,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         break
 
       case 'changeAcl':
-        this.#aclCalls.add(input.call)
-        this.#wantsTurn = true
-        if (this.#stopped !== undefined) {
-          this.#settle(input.call, this.#stopped)
-        }
+        this.#addAclCall(input.call)
         break
 
       case 'cancel':
@@ -271,6 +264,14 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
       case 'wake':
         this.#wake()
+    }
+  }
+
+  #handleChange(): void {
+    this.#schedule.setInMemory(this.#options.content.saved === 'memory', this.#nowMs)
+
+    if (this.#copy.isFrozen) {
+      this.#stop(problemError('discarded'))
     }
   }
 
@@ -827,6 +828,15 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
     for (const call of calls.filter((waiting) => this.#syncCalls.has(waiting))) {
       this.#syncCalls.set(call, true)
+    }
+  }
+
+  #addAclCall(call: AclCall): void {
+    this.#aclCalls.add(call)
+    this.#wantsTurn = true
+
+    if (this.#stopped !== undefined) {
+      this.#settle(call, this.#stopped)
     }
   }
 
