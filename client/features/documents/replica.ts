@@ -132,20 +132,23 @@ export class Replica {
       members,
       content: local,
       schema,
+      isOpenedByApplication: this.isOpenedByApplication,
       wantsUndelete,
       random: Math.random,
     })
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
 
-    local.shareEdit = (update) => this.live.shareEdit(update)
+    local.shareEdit = (update) => {
+      this.dispatch({ kind: 'edited' })
+      return this.live.shareEdit(update)
+    }
+
     local.onChange = () => this.dispatch({ kind: 'changed' })
     local.onChange()
 
-    // The keys may have changed, and others drop a presence that is encrypted with an old one.
     members.onChange = () => {
       local.onChange()
-      this.live.peers?.hideExcludedPeers()
-      this.live.announce()
+      this.live.handleAclChange()
     }
   }
 
@@ -243,7 +246,7 @@ export class Replica {
       },
 
       onFrame: (frame: DocumentFrame) => {
-        if (['page', 'denied', 'checkpointWanted'].includes(frame.kind)) {
+        if (['page', 'denied', 'checkpointWanted', 'swept'].includes(frame.kind)) {
           this.dispatch({ kind: 'frame', frame })
         } else if (frame.kind === 'share' && shares !== undefined) {
           shares.onShare(frame.payload)

@@ -30,6 +30,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   type DocumentFrame,
+  documentFrame,
   parseDocumentFrame,
 } from '../../../protocol/features/documents/frames.ts'
 import {
@@ -133,6 +134,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     restore: (record, socket) => this.#addClient(socket, record as StoredSocketRecord),
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
+    onRenewed: (socket) => this.#server.reviewMuting(this.sockets.getState(socket) as LogClient),
+    onDoubted: (socket) => this.#server.reviewMuting(this.sockets.getState(socket) as LogClient),
   })
   readonly #network = networkOfRoom(this.ctx.id.name ?? '')
   readonly #budget = new Budget(this.env, this.#network, Date.now, logFailure)
@@ -261,9 +264,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    // With `sweep`, a client asks us to close the sockets that have stopped pinging.
     if (frame.kind === 'sweep') {
-      this.sockets.sweep()
+      this.#sweep(client)
       return
     }
 
@@ -275,6 +277,27 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
+   * Closes the sockets that have stopped pinging, and tells everyone when the next one could be
+   * silent or out of its lease. That is free, and spares the other members their sweeps.
+   */
+  #sweep(caller: LogClient): void {
+    const { sockets } = this
+    sockets.sweep()
+    if (!caller.record.getsLiveFrames) {
+      return
+    }
+
+    const endsAtMs = [...sockets.all.keys()].map((socket) => {
+      const pingedAtMs = this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime()
+      const silentAtMs = (pingedAtMs ?? sockets.tagsOf(socket).openedAtMs ?? 0) + SILENCE_MS
+      return Math.min(silentAtMs, sockets.leaseOf(socket)?.untilMs ?? silentAtMs)
+    })
+
+    const pauseMs = Math.max(0, Math.ceil(Math.min(...endsAtMs) - Date.now()))
+    this.#server.broadcast(documentFrame('swept', pauseMs))
+  }
+
+  /**
    * We only relay an `edit`, but the members who receive it may then append it to the log. A device
    * whose token was revoked could write in that way, so we relay edits only for a valid token.
    */
@@ -283,21 +306,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
     client: LogClient,
     edit: DocumentFrame,
   ): Promise<void> | undefined {
-    const relayIfAllowed = () => {
+    const relayIfOpen = () => {
       const hasClosed = this.sockets.getState(socket) === undefined
-
-      // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
-      // valid one.
-      if (hasClosed || this.sockets.isInDoubt(socket)) {
-        return undefined
-      }
-
-      return this.#passToServer(client, edit)
+      return hasClosed ? undefined : this.#passToServer(client, edit)
     }
 
     // The token of a new socket may still be being checked.
     const tokenCheck = this.sockets.getPendingCheck(socket)
-    return tokenCheck === undefined ? relayIfAllowed() : tokenCheck.then(relayIfAllowed)
+    return tokenCheck === undefined ? relayIfOpen() : tokenCheck.then(relayIfOpen)
   }
 
   #passToServer(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
@@ -323,6 +339,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
         ...describeUser(sockets.leaseOf(socket)),
       }),
       deniedRights: () => sockets.leaseOf(socket)?.denied ?? 0,
+      isInDoubt: () => sockets.isInDoubt(socket),
       confirmAccess: () => sockets.confirmAccess(socket),
       lookUpKeyStatus: (keyId) => this.#lookUpKeyStatus(keyId, sockets.leaseOf(socket)),
       budget: {

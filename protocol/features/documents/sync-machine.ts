@@ -41,6 +41,7 @@ import { CHECKPOINT_RETRY_MS, DOCUMENT_RETRY_MS, SINGLE_FRAME_EDIT_BYTES } from 
 import {
   type DocumentProblem,
   problemError,
+  type Refusal,
   refusedChangeError,
   SyncFailure,
   toWriteProblem,
@@ -72,10 +73,10 @@ const KEY_RETRY_MS = 1_000
 const KEY_REQUESTS_BETWEEN_PAUSES = 4
 
 /**
- * The edge hibernates, so it looks for dead sockets only when a client asks it to sweep them. This
- * is the average interval at which some client of a document does.
+ * The edge hibernates, so it looks for dead sockets only when a client asks it to sweep them. Once
+ * a sweep could find something, some client of the document asks within about this time.
  */
-const SWEEP_INTERVAL_MS = 15_000
+const SWEEP_SPREAD_MS = 15_000
 
 type Steps<Result = void> = Generator<Job, Result, unknown>
 
@@ -121,6 +122,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   #lossCount = 0
   #reconnectAtMs = NEVER
   #otherClientCount = 0
+  #isEveryoneDirect = false
   #sweepAtMs = NEVER
 
   // Getting in
@@ -190,12 +192,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         break
 
       case 'lost':
-        this.#lossCount += 1
-        if (input.refusal === undefined) {
-          this.#forgetConnection()
-        } else {
-          this.#interrupt(new SyncFailure('refused', input.refusal))
-        }
+        this.#handleLoss(input.refusal)
         break
 
       case 'othersChanged':
@@ -204,10 +201,22 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         this.#scheduleSweep()
         break
 
-      case 'changed':
-        if (this.#copy.isFrozen) {
-          this.#stop(problemError('discarded'))
+      case 'pathChanged':
+        this.#isEveryoneDirect = input.isDirect
+        break
+
+      case 'writerLeft':
+        this.#schedule.hastenAdoption(this.#nowMs)
+        break
+
+      case 'edited':
+        if (this.#options.isOpenedByApplication && this.#copy.store?.isPersistent) {
+          this.#schedule.recordKeystroke(this.#nowMs)
         }
+        break
+
+      case 'changed':
+        this.#handleChange()
         break
 
       case 'flush':
@@ -228,11 +237,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         break
 
       case 'changeAcl':
-        this.#aclCalls.add(input.call)
-        this.#wantsTurn = true
-        if (this.#stopped !== undefined) {
-          this.#settle(input.call, this.#stopped)
-        }
+        this.#addAclCall(input.call)
         break
 
       case 'cancel':
@@ -262,6 +267,14 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
+  #handleChange(): void {
+    this.#schedule.setInMemory(this.#options.content.saved === 'memory', this.#nowMs)
+
+    if (this.#copy.isFrozen) {
+      this.#stop(problemError('discarded'))
+    }
+  }
+
   #wake(): void {
     if (this.#reconnectAtMs <= this.#nowMs) {
       this.#connect()
@@ -273,8 +286,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
 
     if (this.#sweepAtMs <= this.#nowMs) {
-      this.#effects.push({ kind: 'send', frame: documentFrame('sweep'), expectsPage: false })
-      this.#scheduleSweep()
+      this.#sweep()
     }
   }
 
@@ -361,6 +373,16 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
+  #handleLoss(refusal: Refusal | undefined): void {
+    this.#lossCount += 1
+
+    if (refusal === undefined) {
+      this.#forgetConnection()
+    } else {
+      this.#interrupt(new SyncFailure('refused', refusal))
+    }
+  }
+
   /** Closes the socket, and opens another one later unless the failure is permanent. */
   #interrupt(failure: SyncFailure): void {
     const { problem, refusal } = failure
@@ -416,10 +438,22 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     this.#effects.push({ kind: 'edgeLost' })
   }
 
-  /** Every client asks for sweeps, so the delay grows with their number. */
-  #scheduleSweep(): void {
-    const delayMs = SWEEP_INTERVAL_MS * this.#otherClientCount * (0.5 + this.#options.random())
-    this.#sweepAtMs = delayMs > 0 && this.#stopped === undefined ? this.#nowMs + delayMs : NEVER
+  /** A client that answers on a direct link is alive, and says so there if it loses the edge. */
+  #sweep(): void {
+    if (!this.#isEveryoneDirect) {
+      this.#effects.push({ kind: 'send', frame: documentFrame('sweep'), expectsPage: false })
+    }
+
+    this.#scheduleSweep()
+  }
+
+  /** Every client may ask for the next sweep, so the random delay grows with their number. */
+  #scheduleSweep(pauseMs = SWEEP_SPREAD_MS / 2): void {
+    const { isOpenedByApplication, random } = this.#options
+    const spreadMs = SWEEP_SPREAD_MS * this.#otherClientCount
+    const showsPeers = isOpenedByApplication && spreadMs > 0 && this.#stopped === undefined
+
+    this.#sweepAtMs = showsPeers ? this.#nowMs + pauseMs + spreadMs * random() : NEVER
   }
 
   #receiveFrame(frame: DocumentFrame): void {
@@ -427,6 +461,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       this.#queue.push({ kind: 'reading', steps: this.#handleDenial(frame) })
     } else if (frame.kind === 'checkpointWanted') {
       this.#queueCompaction(frame.number)
+    } else if (frame.kind === 'swept') {
+      this.#scheduleSweep(frame.number)
     } else {
       // Once we have read everything, a further page means that somebody has appended an entry.
       if (this.#phase === 'current') {
@@ -795,6 +831,15 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
+  #addAclCall(call: AclCall): void {
+    this.#aclCalls.add(call)
+    this.#wantsTurn = true
+
+    if (this.#stopped !== undefined) {
+      this.#settle(call, this.#stopped)
+    }
+  }
+
   #settle(call: SyncCall | AclCall, error?: Error): void {
     this.#handle({ kind: 'cancel', call })
     this.#effects.push({ kind: 'settle', call, ...(error && { error }) })
@@ -901,10 +946,11 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     const isAllowed = this.#writeAccess === 'allowed'
     const result = isAllowed ? yield* run('appendEdit', update) : this.#rotationResult
 
+    const isStored = result === 'ok'
     this.#writeProblem = toWriteProblem(result)
-    schedule.recordAppend(this.#nowMs, { isRefused: this.#writeProblem !== undefined })
+    schedule.recordAppend(this.#nowMs, { isStored, isRefused: this.#writeProblem !== undefined })
 
-    return result === 'ok'
+    return isStored
   }
 
   /** Edits that wait for a rotation count too, because each of their turns tries that again. */
@@ -916,7 +962,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     // If our data model is newer than any in the log, we must not leave our edits to another
     // writer. Only an entry that we have signed tells outdated members to stop writing.
     const needsOwnEntry = this.#options.schema > this.#highestMemberSchema
-    return this.#schedule.nextAppendAtMs(this.#nowMs, { needsOwnEntry })
+    return this.#schedule.nextAppendAtMs({ needsOwnEntry })
   }
 
   #scheduleAppend(): void {
@@ -942,7 +988,9 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return undefined
     }
 
-    return this.#schedule.chooseAdoptionTime(nowMs)
+    // Peers sync with us when they or we are cut off. Their live edits count as the edge's.
+    const isAuthorConnected = from !== 'peer' && this.#phase !== 'unsynced'
+    return this.#schedule.chooseAdoptionTime(nowMs, { isAuthorConnected })
   }
 
   // ---- compacting -------------------------------------------------------------------------------
