@@ -75,6 +75,7 @@ export { sendAbortedError } from './link/send-options.ts'
 export type { Handling } from './link/handling.ts'
 
 // The details of talking to an edge.
+export { loadRequestCode } from './edge/edge.ts'
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
 export { normalizeEdgeUrl } from './edge/discovered-edges.ts'

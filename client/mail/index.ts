@@ -2,7 +2,7 @@
 
 import { enableFeature, loadCode, type Waypost, whenReady } from '../core/index.ts'
 import type { MailStatus } from './mail.ts'
-import { open } from './router.ts'
+import { open, preload } from './router.ts'
 
 export type { MailStatus }
 
@@ -27,6 +27,8 @@ export type Mail = Pick<Waypost, 'channel'>
  */
 export function openMail(waypost: Waypost): Mail {
   enableFeature(waypost, 'mail', open)
+  void preload(waypost)
+
   return { channel: waypost.channel }
 }
 

@@ -21,8 +21,11 @@ import {
   describeRecipient,
   distinctRecipients,
   extendCore,
+  getClientHandle,
   getEdges,
+  isOnDevice,
   type LinkedMessage,
+  loadRequestCode,
   type MessageRouter,
   parseRecipient,
   type RoutedMessage,
@@ -38,6 +41,25 @@ const START_WAIT_MIN_MS = 1_000
 type StartMail = (channels: RouterPort) => Promise<Mail | undefined>
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
+
+/**
+ * Downloads the code that opens the mailbox while the client downloads its own, instead of after
+ * that. If it fails, the start of mail tries again, and reports the error.
+ */
+export async function preload(waypost: Waypost): Promise<void> {
+  const handle = getClientHandle(waypost, 'openMail')
+  const { auth, identity } = handle.options
+  const isPersistent = Boolean(auth) || identity !== undefined
+  if (!isPersistent || !isOnDevice() || handle.client !== undefined) {
+    return
+  }
+
+  // A document that the application opens right away shows its stored copy first.
+  await Promise.resolve()
+  await handle.urgentWork
+
+  await Promise.allSettled([loadMail(), loadRequestCode()])
+}
 
 /**
  * Starts mail if the identity is persistent, since peers could not reply to a temporary identity.
@@ -102,6 +124,10 @@ function answerProbes({ peers, report }: FeatureHost): void {
 /** Loads the rest of mail, and connects it to the client's channels. */
 async function startMail(host: FeatureHost, channels: RouterPort): Promise<Mail | undefined> {
   const users = getUsers(host.waypost)
+
+  // The mailbox needs the edge's time and a pass, and neither has to wait for anything else.
+  void host.edge.clock.ready()
+  getEdges(host).prefetchPass()
 
   // `users.ready` rejects if the edge refuses this device, which must then not open a mailbox.
   const [code] = await Promise.all([loadMail(), users.ready])

@@ -4,6 +4,7 @@
 // Cloudflare's output gate holds back responses until earlier writes are durable, so an envelope is
 // on disk by the time that its sender is told so.
 
+import { isClosedEdge } from '../../protocol/core/admission/fingerprint.ts'
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
@@ -21,8 +22,9 @@ import {
   ownerCost,
   publicationCost,
 } from '../../protocol/mail/cost.ts'
+import { type PutRoute, type PutTarget, routePut } from '../../protocol/mail/crypto/list-version.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
+import { GUEST_SOURCE, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import {
   ANNOUNCEMENTS_HEADER,
   encodeMail,
@@ -42,7 +44,13 @@ import {
   type PrekeyDraw,
 } from '../../protocol/mail/mailbox/owner-store.ts'
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
-import type { BatchOutcome, Page, Put, PutContext } from '../../protocol/mail/mailbox/types.ts'
+import type {
+  BatchOutcome,
+  Page,
+  Put,
+  PutContext,
+  SenderKind,
+} from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import {
   isMailRefusal,
@@ -314,6 +322,22 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /**
+   * Called on the first mailbox, which has the device table. It stores a batch for its own device
+   * right away, so that most puts take a single call. Otherwise it says where the batch belongs.
+   */
+  async putOrRoute(
+    target: PutTarget,
+    batch: Uint8Array,
+    context: PutContext,
+    payer: Payer,
+  ): Promise<PutRoute | { readonly kind: 'put'; readonly outcome: BatchOutcome }> {
+    const route = await routePut(this.#hash, this.listing(), target)
+    const isOurs = route.kind === 'slot' && route.slot === 0
+
+    return isOurs ? { kind: 'put', outcome: await this.put(batch, context, payer) } : route
+  }
+
+  /**
    * Stores a batch of envelopes in order. Each one is verified, limited and charged to the `payer`
    * exactly as if it had arrived alone.
    *
@@ -349,9 +373,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         }
       }
 
-      // The application's server has no access key, but gets the limits of a sender with one.
-      const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
-      return await this.#payAndStore(context.isBackend ? puts.map(asContact) : puts, payer)
+      return await this.#payAndStore(puts, payer)
     } finally {
       this.#batchesInFlight--
     }
@@ -363,7 +385,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    */
   async #verifyProofs(
     requests: readonly (PutRequest | undefined)[],
-    { audience, addressHash }: PutContext,
+    putContext: PutContext,
   ): Promise<{ readonly puts: readonly Put[]; readonly refusal?: MailRefusal }> {
     const hash = this.#hash
     const rules = this.#ownerStore.access()
@@ -371,7 +393,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     // The health check's object has no owner and gets no mail, so an id of zeros will do.
     const mailbox = this.#name?.ownerId ?? new Uint8Array(SIZES.hash)
-    const context = { hash, ring: this.#keyRing, mailbox, audience }
+    const { audience, userSource } = putContext
+    const isLoggedIn = userSource !== undefined
+    const context = { hash, ring: this.#keyRing, mailbox, audience, isLoggedIn }
     const puts: Put[] = []
 
     for (const request of requests) {
@@ -384,21 +408,36 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         return { puts, refusal: result }
       }
 
-      const { id, sender } = result
-      const { priority, ttlS, envelope } = request
-      const isStranger = sender === 'stranger'
-
-      // Strangers are also limited per network address, for which `source` stands.
-      const source = isStranger ? await senderSource(hash, mailbox, addressHash) : undefined
-      puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
+      const { priority, ttlS, envelope, proof } = request
+      const { sender, source } = await this.#classifySender(result.sender, mailbox, putContext)
+      puts.push({ id: result.id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
 
       // One request must not make us verify many proofs of work.
-      if (isStranger) {
+      if (proof.kind === 'proofOfWork') {
         break
       }
     }
 
     return { puts }
+  }
+
+  /** Decides whose limits a put counts against. `sender` is what its proof has shown. */
+  async #classifySender(
+    sender: SenderKind,
+    mailbox: Uint8Array,
+    { userSource, addressHash }: PutContext,
+  ): Promise<Pick<Put, 'sender' | 'source'>> {
+    // A user must not get more space by presenting another kind of proof.
+    if (userSource !== undefined) {
+      return { sender: 'contact', source: userSource }
+    }
+
+    if (sender === 'stranger') {
+      return { sender, source: await senderSource(this.#hash, mailbox, addressHash) }
+    }
+
+    // A user may also come back as a guest with our access key, so guests cannot have it all.
+    return { sender, source: isClosedEdge(this.env) ? GUEST_SOURCE : undefined }
   }
 
   /**

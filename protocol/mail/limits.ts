@@ -30,8 +30,8 @@ export const MAIL_PREDECESSORS_MAX = 16
 export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 /**
  * Maximum number of peers with stored sessions. Each peer takes a few KiB. At the limit, the client
- * evicts the least recently used peer that it has never written to. If it has written to all of
- * them, it drops messages from new peers as `too-much-held`.
+ * evicts a peer that it has never written to. If it has written to all of them, it drops messages
+ * from new peers as `too-much-held`.
  */
 export const MAIL_PEERS_MAX = 4_096
 /**

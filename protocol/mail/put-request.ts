@@ -7,14 +7,16 @@ import { priorityCodec } from './frames.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from './limits.ts'
 
 /** The ways in which a sender can prove that it may write to a mailbox. */
-export const MAIL_PROOF = { access: 1, proofOfWork: 2 } as const
+export const MAIL_PROOF = { access: 1, proofOfWork: 2, login: 3 } as const
 
-/** A MAC made with one of the owner's access keys, or a solved challenge from the edge. */
+/** A MAC made with one of the owner's access keys, a solved challenge, or the sender's login. */
 const PROOF = t.union(
   {
     /** `day` is the day for which the MAC was made, counted from 1970. */
     access: { day: t.u32, mac: t.bytes(16) },
     proofOfWork: { challenge: t.bytes(CHALLENGE_BYTES), proofOfWork: t.bytes(PROOF_OF_WORK_BYTES) },
+    /** This has no bytes, because the Worker has checked the credentials of the request. */
+    login: {},
   },
   { numbers: MAIL_PROOF },
 )
@@ -64,6 +66,7 @@ export const MAIL_REFUSALS = [
   'over-quota', // This mailbox is full, for this priority and kind of sender.
   'rate-limited', // Too many envelopes or bytes. Retry after the given delay.
   'bad-access', // The MAC was made for another key, day, mailbox or envelope.
+  'not-logged-in', // The proof is a login, but the request's credentials name no user.
   // The proof of work is invalid, or is for another challenge, mailbox or envelope.
   'bad-proof-of-work',
   'stale-proof-of-work', // The challenge has expired. Fetch a new one.

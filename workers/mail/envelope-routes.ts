@@ -7,6 +7,7 @@ import {
   MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
+import type { BatchOutcome } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import { proofOfWorkAudience } from '../bootstrap/passes.ts'
 import { getPayer } from '../core/budget.ts'
@@ -16,15 +17,14 @@ import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   findDeviceMailbox,
+  findUserSource,
   getFirstMailbox,
+  getMailboxInSlot,
   getOwner,
-  isFromBackend,
-  type MailboxStub,
   mailboxQuery,
   OWNER,
   refuseUnknownDevice,
   SENDER,
-  tagListing,
 } from './mailbox-objects.ts'
 
 const StoredEnvelope = s.object(
@@ -80,7 +80,7 @@ export const envelopeRoutes: Routes = {
     },
     errors: {
       400: ['malformed'],
-      403: ['bad-access', 'bad-proof-of-work', 'blocked'],
+      403: ['bad-access', 'not-logged-in', 'bad-proof-of-work', 'blocked'],
       404: ['no-such-mailbox'],
       409: ['devices-changed'],
       410: ['stale-proof-of-work'],
@@ -144,6 +144,7 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
     403,
     'the access MAC is invalid; compute it with a current access key, for this mailbox, envelope and day',
   ],
+  'not-logged-in': [403, 'the request names no user; send an access MAC or a proof of work'],
   'bad-proof-of-work': [
     403,
     'the proof of work is invalid; compute it for this mailbox and envelope, from the challenge in the proof',
@@ -159,47 +160,37 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
 }
 
 /**
- * Finds the mailbox for a put. Returns a refusal if the owner has no such device, or if the
- * sender's list of devices is out of date. A sender encrypts one envelope for each device, so with
- * an outdated list it would miss a new device or write to a removed one.
- */
-async function findMailboxForPut(c: EdgeContext): Promise<MailboxStub | Response> {
-  const listVersion = c.req.query('listVersion')
-  if (listVersion === undefined) {
-    return (await findDeviceMailbox(c)) ?? refuseUnknownDevice(c)
-  }
-
-  const listing = await getFirstMailbox(c, getOwner(c)).listing()
-  if (listing.devices.every(({ isRemoved }) => isRemoved)) {
-    return refuseUnknownDevice(c)
-  }
-
-  const { version } = await tagListing(listing)
-  if (version !== listVersion) {
-    const problem = 'the device list has changed; see GET /v1/mailboxes/:id/devices'
-    return refuse(c, 409, 'devices-changed', problem)
-  }
-
-  return (await findDeviceMailbox(c, listing.devices)) ?? refuseUnknownDevice(c)
-}
-
-/**
  * Stores a batch of envelopes. The request is idempotent, because a mailbox stores each envelope
  * only once.
  */
 async function putEnvelopes(c: EdgeContext): Promise<Response> {
-  const stub = await findMailboxForPut(c)
-  if (stub instanceof Response) {
-    return stub
-  }
-
+  const owner = getOwner(c)
+  const target = { device: c.req.query('device'), listVersion: c.req.query('listVersion') }
+  const batch = c.get('bodyBytes')
+  const payer = await getPayer(c)
   const context = {
     audience: await proofOfWorkAudience(c),
     addressHash: await addressTag(c.req.raw, c.env),
-    isBackend: isFromBackend(c),
+    userSource: await findUserSource(c),
   }
-  const result = await stub.put(c.get('bodyBytes'), context, await getPayer(c))
 
+  const answer = await getFirstMailbox(c, owner).putOrRoute(target, batch, context, payer)
+
+  switch (answer.kind) {
+    case 'put':
+      return answerPut(c, answer.outcome)
+    case 'slot':
+      return answerPut(c, await getMailboxInSlot(c, owner, answer.slot).put(batch, context, payer))
+    case 'unknownDevice':
+      return refuseUnknownDevice(c)
+    case 'devicesChanged': {
+      const problem = 'the device list has changed; see GET /v1/mailboxes/:id/devices'
+      return refuse(c, 409, 'devices-changed', problem)
+    }
+  }
+}
+
+function answerPut(c: EdgeContext, result: BatchOutcome): Response {
   if (!result.ok) {
     const { reason, retryAfterMs } = result
     const [status, problem] = PUT_ERRORS[reason]

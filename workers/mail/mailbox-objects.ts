@@ -6,14 +6,13 @@
 
 import type { RelayMailbox } from '../../durable-objects/mail/index.ts'
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
-import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
-import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
+import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import type { DeviceSummary, StoredDevice } from '../../protocol/mail/mailbox/devices.ts'
+import { toUserSource } from '../../protocol/mail/crypto/put-proof.ts'
+import { slotOfDevice } from '../../protocol/mail/mailbox/devices.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
-import { hash } from '../core/edge-keys.ts'
+import { hash, keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, PeerRule, Route, Stub } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -42,21 +41,17 @@ export function getMailboxInSlot(c: EdgeContext, owner: PeerId, slot: number): M
 
 /**
  * Returns the mailbox of the device that the request names, or undefined if the owner has no such
- * device. Pass the owner's devices if you have them, which saves a call.
+ * device.
  */
-export async function findDeviceMailbox(
-  c: EdgeContext,
-  knownDevices?: readonly StoredDevice[],
-): Promise<MailboxStub | undefined> {
+export async function findDeviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
   const owner = getOwner(c)
   const device = c.req.query('device')
   if (device === undefined) {
     return getFirstMailbox(c, owner)
   }
 
-  const devices = knownDevices ?? (await getFirstMailbox(c, owner).devices())
-  const slot = devices.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
-  return slot < 0 ? undefined : getMailboxInSlot(c, owner, slot)
+  const slot = slotOfDevice(await getFirstMailbox(c, owner).devices(), device)
+  return slot === undefined ? undefined : getMailboxInSlot(c, owner, slot)
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {
@@ -64,35 +59,10 @@ export function refuseUnknownDevice(c: EdgeContext): Response {
   return refuse(c, 404, 'no-such-mailbox', problem)
 }
 
-const TAG_BYTES = 9
-
-/**
- * Returns a tag for the mailbox of each active device, and the version of the device list. A sender
- * names that in every put, and so needs to fetch the list only when it has changed.
- */
-export async function tagListing({ devices, activeIds, removedAtMs, unreadable }: DeviceSummary) {
-  // A device that was replaced and has come back has the same id, but an empty mailbox.
-  const tagMailbox = (id: string) => {
-    const enrolledAtMs = devices.find((device) => device.id === id)?.enrolledAtMs
-    return shortHash([id, enrolledAtMs])
-  }
-
-  const mailboxTags = await Promise.all(activeIds.map(tagMailbox))
-
-  // A new report of an unreadable message also makes senders fetch the list, which includes it.
-  const version = await shortHash([mailboxTags, removedAtMs, unreadable.at(-1)])
-  return { mailboxTags, version }
-}
-
-async function shortHash(value: unknown): Promise<string> {
-  const digest = await hash.sha256(utf8(JSON.stringify(value)))
-  return toBase64url(digest.subarray(0, TAG_BYTES))
-}
-
 // ---- who may use the routes ---------------------------------------------------------------------
 //
-// The owner proves its peer id with a pass. Senders need none, because each envelope carries a
-// proof of its own.
+// The owner proves its peer id with a pass. On an open edge senders need none, because each
+// envelope carries a proof of its own.
 
 export const mailboxQuery = {
   network: s.networkName,
@@ -113,12 +83,16 @@ export const OWNER: PeerRule = {
 export const SENDER: PeerRule = { right: 'mail', anonymous: true }
 
 /**
- * Returns true if the sender is the application's server, whose mail needs no proof of work. Other
- * senders avoid that work with an access key, which they get in a message from the recipient. The
- * server could never get one, because nobody sends mail to it.
+ * Returns the number by which this mailbox knows the calling user, whichever device, identity or
+ * address they use. The application's server counts as a user too.
  */
-export function isFromBackend(c: EdgeContext): boolean {
-  return c.get('userId') === SERVER_USER_ID
+export async function findUserSource(c: EdgeContext): Promise<number | undefined> {
+  const userId = c.get('userId')
+  if (userId === undefined) {
+    return undefined
+  }
+
+  return toUserSource(await keyedHash(c.env, `mail to ${getOwner(c)} from ${userId}`))
 }
 
 /**

@@ -6,6 +6,7 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
+import { tagListing } from '../../protocol/mail/crypto/list-version.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import {
   ANNOUNCEMENTS_HEADER,
@@ -17,6 +18,7 @@ import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
 import { getPayer, pay } from '../core/budget.ts'
+import { hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -31,7 +33,6 @@ import {
   OWNER,
   refuseUnknownDevice,
   SENDER,
-  tagListing,
 } from './mailbox-objects.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
 
@@ -62,7 +63,10 @@ const AccessRulesBody = s.object(
       'Access keys. A sender with one of these needs no proof of work',
       s.list(s.base64urlBytes(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
     ),
-    strangers: s.described('Whether other senders may write with a proof of work', s.flag),
+    strangers: s.described(
+      'Whether other senders may write with a login or a proof of work',
+      s.flag,
+    ),
   },
   'AccessRules',
 )
@@ -136,7 +140,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 async function listDevices(c: EdgeContext): Promise<Response> {
   const listing = await getFirstMailbox(c, getOwner(c)).listing()
   const { devices: allDevices, activeIds, removedAtMs, unreadable } = listing
-  const { mailboxTags, version } = await tagListing(listing)
+  const { mailboxTags, version } = await tagListing(hash, listing)
 
   const hasRemovals = removedAtMs !== undefined
   const lacksMail = activeIds.length === 0 && allDevices.some(({ isRemoved }) => !isRemoved)

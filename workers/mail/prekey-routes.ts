@@ -28,8 +28,8 @@ import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   findDeviceMailbox,
+  findUserSource,
   getOwner,
-  isFromBackend,
   type MailboxStub,
   mailboxQuery,
   OWNER,
@@ -195,12 +195,12 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   return c.json(body)
 }
 
-/** The challenge gets harder under load. The application's server does no work. */
+/** The challenge gets harder under load. */
 async function createSenderChallenge(c: EdgeContext, proofContext: ProofContext) {
   const { hash, ring, audience } = proofContext
   const { random, difficultyForLoad } = await admissionContext(c.env)
   const nowMs = Date.now()
-  const difficulty = isFromBackend(c) ? 0 : difficultyForLoad(nowMs)
+  const difficulty = difficultyForLoad(nowMs)
 
   const resource = await mailResource(hash, audience, proofContext.mailbox)
   const terms = { scope: SCOPE.mail, resource }
@@ -227,6 +227,11 @@ function drawAndCharge(c: EdgeContext, mailbox: MailboxStub, proofContext: Proof
  * were none.
  */
 async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promise<PrekeyDraw> {
+  const userSource = await findUserSource(c)
+  if (userSource !== undefined) {
+    return { source: userSource, challenge: undefined, isLoggedIn: true }
+  }
+
   const source = await senderSource(
     proofContext.hash,
     proofContext.mailbox,

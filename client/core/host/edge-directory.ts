@@ -22,6 +22,11 @@ export interface EdgeDirectory {
    */
   forgetRefusal(): void
   /**
+   * Starts to get a pass from the edge in use, unless we have one. A failure is left to the socket
+   * or request that needs the pass, which tries again.
+   */
+  prefetchPass(): void
+  /**
    * Sets the edges to try when no other edge responds, in order of preference. Returns false, and
    * does nothing, if this client must not use the edges of third parties.
    */
@@ -51,6 +56,7 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
       return edges.events.add(event, listener, options)
     },
     forgetRefusal: () => edges.forgetDenials(),
+    prefetchPass: () => void edges.current.pass().catch(() => {}),
     recommend: (urls) => recommendEdges(edges, urls),
   }
 })

@@ -53,7 +53,7 @@ export interface PrekeyTarget {
   uploadAccessKey(key: Uint8Array): Promise<void>
   /** Called if the mailbox may have lost what this device had stored there. */
   restoreSettings(): Promise<void>
-  /** Called if the mailbox is new or was emptied. By then, it has our access key again. */
+  /** Called if the mailbox is new or was emptied. */
   onEmptied(): void
 }
 
@@ -109,33 +109,45 @@ export class PrekeyPublisher {
       // This run has started, so a later caller needs a new one.
       this.#waitingRun = undefined
 
-      const stock = this.#stock
-      await this.#restore(stock)
-
-      await this.#uploadIfNeeded(stock)
+      await this.#update(this.#stock)
     })
 
     return this.#waitingRun
   }
 
-  /** A mailbox that lacks our newest prekey may have lost our access key and settings too. */
-  async #restore(stock: MailboxStock): Promise<void> {
+  async #update(stock: MailboxStock): Promise<void> {
+    // A mailbox that lacks our newest prekey may have lost our access key and settings too.
     const mayHaveLostData = !(await this.#isCurrentPrekey(stock.signedPrekey))
-    const isEmpty = stock.signedPrekey === undefined
+    this.#isAccessKeyDue ||= mayHaveLostData
 
-    if (mayHaveLostData || this.#isAccessKeyDue) {
+    // The prekeys follow the settings, because afterwards nothing would show that those were lost.
+    // The access key travels meanwhile. It stays due if it fails, and is due at every start.
+    const restoring = mayHaveLostData ? this.#restore(stock) : Promise.resolve()
+    const uploads = [
+      this.#uploadAccessKeyIfDue(),
+      restoring.then(() => this.#uploadIfNeeded(stock)),
+    ]
+
+    // If one upload fails, the next run must still wait for the other.
+    await Promise.allSettled(uploads)
+    await Promise.all(uploads)
+  }
+
+  async #uploadAccessKeyIfDue(): Promise<void> {
+    if (this.#isAccessKeyDue) {
       await this.#mailbox.uploadAccessKey(this.#state.ownAccessKey)
       this.#isAccessKeyDue = false
     }
+  }
 
+  async #restore(stock: MailboxStock): Promise<void> {
+    const isEmpty = stock.signedPrekey === undefined
     if (isEmpty && !this.#isEmptyReported) {
       this.#isEmptyReported = true
       this.#mailbox.onEmptied()
     }
 
-    if (mayHaveLostData) {
-      await this.#mailbox.restoreSettings()
-    }
+    await this.#mailbox.restoreSettings()
   }
 
   async #uploadIfNeeded(stock: MailboxStock): Promise<void> {

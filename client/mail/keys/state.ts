@@ -204,16 +204,22 @@ export class MailState {
   /**
    * Makes room for another device, if necessary by evicting one that we have never written to.
    * Returns false if the table is full and no device can be evicted.
+   *
+   * A sender can invent devices and identities, so the user with the most devices loses one. All
+   * peers for which `findUser` knows no user count as one.
    */
-  makeRoom(changes: Changes): boolean {
+  makeRoom(changes: Changes, findUser: (peer: PeerId) => string | undefined): boolean {
     if (this.#devices.size < MAIL_PEERS_MAX) {
       return true
     }
 
+    const evictable = [...this.#devices.values()].filter(({ isContact }) => !isContact)
+    const byUser = Map.groupBy(evictable, ({ address }) => findUser(splitAddress(address).peer))
+    const [candidates = []] = [...byUser.values()].sort((one, other) => other.length - one.length)
+
     // Evicting an entry without a session loses the least, so those go first.
-    const strangers = [...this.#devices.values()].filter(({ isContact }) => !isContact)
     const evicted =
-      strangers.find(({ sessionRecord }) => sessionRecord.sessions.length === 0) ?? strangers[0]
+      candidates.find(({ sessionRecord }) => sessionRecord.sessions.length === 0) ?? candidates[0]
     if (evicted === undefined) {
       return false
     }

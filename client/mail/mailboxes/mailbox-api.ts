@@ -51,8 +51,8 @@ import { type DeviceAddress, splitAddress } from '../context.ts'
 /** The largest ordinary response, a device's public keys, is 11 KiB. */
 const RESPONSE_BYTES_MAX = 64 * KIB
 
-/** This allows one retry each for a wrong day, an outdated access key and an expired challenge. */
-const PROOF_ATTEMPTS_MAX = 4
+/** This allows one retry each for a wrong day, an old access key, no login and an old challenge. */
+const PROOF_ATTEMPTS_MAX = 5
 
 export interface MailboxRequest extends EdgeRequest {
   /** A larger response counts as a failed request. */
@@ -82,7 +82,7 @@ export interface PutOptions {
   readonly accessKey: Uint8Array | undefined
   /** If set, the edge refuses the put unless the peer's list of devices still has this version. */
   readonly listVersion?: string | undefined
-  /** If this is set, we fall back on a proof of work when the mailbox refuses the access key. */
+  /** If this is set, we fall back on another proof when the mailbox refuses the access key. */
   onWrongKey?(accessKey: Uint8Array): Promise<void>
 }
 
@@ -146,6 +146,8 @@ export class MailboxApi {
    * challenge, because our clock is too far off to have been corrected.
    */
   #dateSource: KnownChallenge | undefined
+  /** True once the edge has said that our credentials name no user. */
+  #isGuest = false
   readonly #closing = new AbortController()
   /** Aborts only the requests that are in flight now, whereas `#closing` also aborts later ones. */
   #inFlight = new AbortController()
@@ -155,6 +157,14 @@ export class MailboxApi {
     this.#host = host
     this.#edge = edge
     this.#onUserDenied = onUserDenied
+  }
+
+  /**
+   * True if we expect to need no proof of work. Only the edge knows whether a token names a user,
+   * so we assume that it does until the edge says otherwise.
+   */
+  get mayBeLoggedIn(): boolean {
+    return !this.#isGuest && (this.#edge.checksAccess || this.#host.waypost.userId !== undefined)
   }
 
   /** Aborts the requests in flight, so that they can be retried at another edge. */
@@ -185,6 +195,11 @@ export class MailboxApi {
       const answer = await this.put(mailbox, puts, listVersion)
       if (answer.kind === 'stored' || attempt === PROOF_ATTEMPTS_MAX) {
         return answer
+      }
+
+      if (answer.reason === 'not-logged-in') {
+        this.#isGuest = true
+        continue
       }
 
       if (answer.reason === 'bad-proof-of-work' || answer.reason === 'stale-proof-of-work') {
@@ -224,8 +239,8 @@ export class MailboxApi {
   ): Promise<PutAnswer> {
     const path = listVersion === undefined ? 'messages' : `messages?listVersion=${listVersion}`
 
-    // The request carries no pass, so that it does not identify its sender. It has no content type
-    // either, so that browsers skip the CORS preflight.
+    // On an open edge the request carries no pass, so that it does not identify its sender. It has
+    // no content type either, so that browsers skip the CORS preflight.
     const init = { method: 'POST', body: encodePutBatch(puts), withPass: false }
     const answer = await this.request(this.#pathTo(mailbox, path), init)
     const { status, isSuccess, body, code, retryAfterMs, problem } = answer
@@ -262,11 +277,10 @@ export class MailboxApi {
     envelopes: readonly SealedEnvelope[],
     accessKey: Uint8Array | undefined,
   ): Promise<HashedPut[] | PutRefusal> {
-    const countMax = accessKey === undefined ? 1 : MAIL_BATCH_ENVELOPES_MAX
     const puts: HashedPut[] = []
     let bytes = 0
 
-    for (const { expiresAtMs, ...sealed } of envelopes.slice(0, countMax)) {
+    for (const { expiresAtMs, ...sealed } of envelopes.slice(0, MAIL_BATCH_ENVELOPES_MAX)) {
       // A request may be only a little larger than `MAIL_ENVELOPE_BYTES_MAX`. Envelopes are padded
       // to multiples of 4 KiB, so any total below that limit leaves 4 KiB for the other fields.
       bytes += sealed.envelope.length
@@ -281,6 +295,10 @@ export class MailboxApi {
 
       const ttlS = Math.max(1, Math.ceil((expiresAtMs - this.#host.edge.clock.dateMs()) / 1_000))
       puts.push({ ...sealed, ttlS, proof })
+
+      if (proof.kind === 'proofOfWork') {
+        break
+      }
     }
 
     return puts
@@ -301,6 +319,10 @@ export class MailboxApi {
 
       const mac = await accessMac(this.#host.suite.hash, accessKey, ownerOf(mailbox), day, digest)
       return { kind: 'access', day, mac }
+    }
+
+    if (this.mayBeLoggedIn) {
+      return { kind: 'login' }
     }
 
     const answer = await this.#fetchChallenge(mailbox)

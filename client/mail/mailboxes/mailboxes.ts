@@ -395,7 +395,7 @@ class OwnMailbox {
     this.#prekeys = new PrekeyPublisher(state, {
       uploadPrekeys: (publication) =>
         this.#upload('prekeys', 'application/octet-stream', publication as Uint8Array<ArrayBuffer>),
-      // The holders of the key may write freely, and `strangers` with a proof of work.
+      // The holders of the key may write freely, and `strangers` with a login or a proof of work.
       uploadAccessKey: (key) => {
         const rules = { keys: [toBase64url(key)], strangers: true }
         return this.#upload('access', 'application/json', JSON.stringify(rules))

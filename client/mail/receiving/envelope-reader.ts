@@ -165,7 +165,7 @@ export class EnvelopeReader {
     storedAtMs: number,
     changes: Changes,
   ): Promise<IncomingPart | undefined> {
-    const { host, state } = this.#context
+    const { host, state, users } = this.#context
     const from = peerIdText(decrypted.from)
     const device = findSendingDevice(decrypted)
     const address = deviceAddress(from, device)
@@ -178,7 +178,7 @@ export class EnvelopeReader {
     if (!state.knowsDevice(address)) {
       this.#announceNewDevice(from, device)
 
-      const hasRoom = state.makeRoom(changes)
+      const hasRoom = state.makeRoom(changes, (peer) => users.pins.table.findUser(peer))
       if (!hasRoom) {
         host.report.dropped('too-much-held')
         return undefined

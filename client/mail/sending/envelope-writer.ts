@@ -103,7 +103,8 @@ export class EnvelopeWriter {
 
     // Each of a stranger's envelopes needs its own request, so we then send only the first message.
     const { accessKey } = this.#state.getDevice(address)
-    const isStranger = accessKey === undefined
+    const [preferredEdge] = this.#findEdges().apis
+    const isStranger = accessKey === undefined && !preferredEdge?.mayBeLoggedIn
     const parts = isStranger ? partsOfFirstMessage(allParts) : allParts
 
     const sealedParts = isForNextLogin
@@ -484,7 +485,7 @@ function explainRefusal({ reason, retryAfterMs, problem }: PutRefusal, to: PeerI
     case 'over-quota':
       return refusal({
         code: 'mailbox-full',
-        message: `the peer's mailbox is full for messages of this priority (${to})`,
+        message: `the peer's mailbox is full for this sender's messages of this priority (${to})`,
         hint: 'Try again after the peer has come online and read its mail.',
       })
     case 'quota':

@@ -1,6 +1,6 @@
-// Creates and verifies the proof that a sender may write to a mailbox: either an access MAC or a
-// proof of work. The MAC only shows that the owner trusts the sender, not who the sender is. Both
-// proofs are bound to the mailbox and the envelope.
+// Creates and verifies the proof that a sender may write to a mailbox: a login, an access MAC or a
+// proof of work. The MAC only shows that the owner trusts the sender, not who the sender is. The
+// MAC and the work are bound to the mailbox and the envelope.
 //
 //   MAC            HMAC(access key, ACCESS ‖ mailbox 32 ‖ day 4 ‖ SHA-256(envelope))[0..16)
 //   proof of work  over the resource from `mailResource` and SHA-256(envelope)
@@ -96,6 +96,8 @@ export interface ProofContext {
   readonly mailbox: Uint8Array
   /** The hash of the edge's origin and the network, as for `mailResource`. */
   readonly audience: Uint8Array
+  /** True if the request comes from a logged-in user. */
+  readonly isLoggedIn?: boolean
 }
 
 export interface Proven {
@@ -140,7 +142,13 @@ export async function verifyProof(
     return 'blocked'
   }
 
-  return verifyProofOfWork(context, proof, envelope, nowMs)
+  if (proof.kind === 'proofOfWork') {
+    return verifyProofOfWork(context, proof, envelope, nowMs)
+  }
+
+  return context.isLoggedIn
+    ? { sender: 'contact', id: toEnvelopeId(await envelopeHash(context.hash, envelope)) }
+    : 'not-logged-in'
 }
 
 /** Verifies a proof of work that pays for a public key from the mailbox, and has no envelope. */
@@ -174,7 +182,19 @@ async function verifyProofOfWork(
   return { sender: 'stranger', id: toEnvelopeId(digest) }
 }
 
-// ---- a stranger's source ------------------------------------------------------------------------
+// ---- sources ------------------------------------------------------------------------------------
+//
+// A mailbox limits each source separately. The three kinds have numbers from separate ranges.
+
+/** On a closed edge, all contacts who are not logged in share this source. */
+export const GUEST_SOURCE = 0
+
+const FIRST_USER_SOURCE = 2 ** 16
+
+/** `userHash` is a keyed hash of the user and the mailbox, so nobody can aim for a collision. */
+export function toUserSource(userHash: Uint8Array): number {
+  return FIRST_USER_SOURCE + new Reader(userHash).u32()
+}
 
 /**
  * Returns a number from 1 to 65,535, which differs from mailbox to mailbox. `addressHash` is a

@@ -70,6 +70,12 @@ export interface DeviceSummary {
   readonly unreadable: string[]
 }
 
+/** Returns undefined if the device is unknown, or has been removed. */
+export function slotOfDevice(devices: readonly StoredDevice[], deviceId: string): number | undefined {
+  const slot = devices.findIndex(({ id, isRemoved }) => id === deviceId && !isRemoved)
+  return slot < 0 ? undefined : slot
+}
+
 /**
  * A page that opens mail usually does so right after its login. Senders wait this long for its
  * prekeys, so that they do not fail or give up forward secrecy for the sake of a moment.

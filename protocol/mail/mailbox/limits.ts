@@ -14,9 +14,10 @@ export const MAILBOX_FULL_RETRY_MS = 60_000
 
 /**
  * The window limits the envelopes and bytes that have been pushed to the owner but not
- * acknowledged. These are its default and maximum sizes.
+ * acknowledged. These are its default and maximum sizes. A backlog takes one round trip for each
+ * window, which holds 512 short messages, or 256 whose sender has had no answer yet.
  */
-export const DEFAULT_WINDOW = { envelopes: 64, bytes: MIB }
+export const DEFAULT_WINDOW = { envelopes: 512, bytes: 4 * MIB }
 export const MAILBOX_WINDOW_ENVELOPES_MAX = 1_024
 export const MAILBOX_WINDOW_BYTES_MAX = 4 * MIB
 /** Maximum number of envelopes in one HTTP page. */
@@ -26,7 +27,7 @@ export const MAILBOX_ACK_IDS_MAX = 1_024
 
 /** Maximum number of access keys: the current one, plus old ones during a rotation. */
 export const MAILBOX_ACCESS_KEYS_MAX = 4
-/** Maximum number of draws that one network address can make from each batch of prekeys. */
+/** Maximum number of draws that one user or network address can make from each batch of prekeys. */
 export const MAILBOX_DRAWS_PER_ADDRESS_MAX = 8
 /** Number of draws from each batch of prekeys that need no proof of work. */
 export const MAILBOX_FREE_DRAWS = 16

@@ -41,16 +41,18 @@ export interface OwnerStore {
 export interface AccessRules {
   /** The access keys that identify contacts. Each is `ACCESS_KEY_BYTES` long. */
   readonly keys: readonly Uint8Array[]
-  /** Whether senders without an access key may write, with a proof of work. */
+  /** Whether senders without an access key may write, with a login or a proof of work. */
   readonly strangers: boolean
 }
 
 /** A sender's request for a one-time prekey. */
 export interface PrekeyDraw {
-  /** A number derived from the sender's network address, if the edge limits each address. */
+  /** Stands for the sender's user, or else for its address if the edge limits each address. */
   readonly source: number | undefined
   /** The challenge for which the request has a valid proof of work, if any. */
   readonly challenge: string | undefined
+  /** A logged-in user needs no proof of work. */
+  readonly isLoggedIn?: boolean
 }
 
 export interface PrekeyDrawResult {
@@ -63,11 +65,11 @@ export interface PrekeyDrawResult {
 
 // ---- handing out prekeys ------------------------------------------------------------------------
 //
-// Three limits keep one sender from using up the one-time prekeys. Each network address has an
-// allowance. Once the free draws are gone, every draw needs a proof of work. An overall rate limit
-// gives the owner time to publish more prekeys. A sender over a limit still gets the signed prekey.
-// The draws since the last publication are stored, so an attacker cannot reset its allowance by
-// waiting for the object to hibernate.
+// Three limits keep one sender from using up the one-time prekeys. Each user or network address has
+// an allowance. Once the free draws are gone, every draw needs a login or a proof of work. An
+// overall rate limit gives the owner time to publish more prekeys. A sender over a limit still gets
+// the signed prekey. The draws since the last publication are stored, so an attacker cannot reset
+// its allowance by waiting for the object to hibernate.
 
 const DRAW_RATE: Rate = { perSecond: 1 / 10, burst: 32 }
 
@@ -111,22 +113,20 @@ export class PrekeyDispenser {
 
   /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
   draw(request: PrekeyDraw, nowMs: number): PrekeyDrawResult {
-    const { source: senderAddress, challenge } = request
+    const { source, challenge, isLoggedIn } = request
     const head = this.#store.newestHead()
     const draws = this.#store.draws()
     const signedPrekeyOnly = { head }
 
-    // The request has an address only if the edge limits each address.
-    const drawsFromAddress =
-      senderAddress === undefined ? [] : draws.filter((draw) => draw.source === senderAddress)
-    if (drawsFromAddress.length >= MAILBOX_DRAWS_PER_ADDRESS_MAX) {
+    const ownDraws = source === undefined ? [] : draws.filter((draw) => draw.source === source)
+    if (ownDraws.length >= MAILBOX_DRAWS_PER_ADDRESS_MAX) {
       return signedPrekeyOnly
     }
 
     // Once the free draws are gone, each needs a proof of work for a challenge not used before.
     const hasNewProof =
       challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
-    if (!hasNewProof && draws.length >= MAILBOX_FREE_DRAWS) {
+    if (!isLoggedIn && !hasNewProof && draws.length >= MAILBOX_FREE_DRAWS) {
       return { head, proofOfWorkNeeded: this.#store.oneTimeLeft > 0 }
     }
 

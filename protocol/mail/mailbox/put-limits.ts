@@ -1,5 +1,6 @@
 // The limits that a put must meet: the size and lifetime of its envelope, its sender's rate limit,
-// and its share of the mailbox's space. Contacts have higher limits than strangers.
+// and its share of the mailbox's space. Contacts have higher limits than strangers. A contact with
+// a source is a logged-in user, and is limited separately from all others.
 
 import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
 import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
@@ -114,6 +115,18 @@ type Charge = Map<BucketKey, Buckets>
 
 type CheckResult = { readonly ok: true; readonly charge: Charge } | Refused
 
+/** A user shares no rate limit with others, and so cannot slow them down. */
+function listRateLimits({ sender, source }: Put): { bucketKey: BucketKey; share: number }[] {
+  if (sender === 'contact' || source === undefined) {
+    return [{ bucketKey: source ?? sender, share: 1 }]
+  }
+
+  return [
+    { bucketKey: source, share: MAILBOX_SOURCE_RATE_SHARE },
+    { bucketKey: sender, share: 1 },
+  ]
+}
+
 /**
  * Enforces the senders' rate limits. A put is only charged once its envelope has been stored, so
  * failed puts cost nothing.
@@ -127,19 +140,13 @@ export class PutRateLimits {
   }
 
   /** Returns the charge to pass to `commit`, or a refusal if the put exceeds a limit. */
-  check({ sender, source, envelope }: Put, nowMs: number): CheckResult {
+  check(put: Put, nowMs: number): CheckResult {
+    const { sender, envelope } = put
     const rates = this.#rates[sender]
     const charge: Charge = new Map()
 
-    // The put must fit the limit for its kind of sender, and that of its address. An address has
-    // only a share of the rate, which we model by making each of its puts cost more.
-    const senderLimit = { bucketKey: sender, share: 1 }
-    const limits: { bucketKey: BucketKey; share: number }[] =
-      source === undefined
-        ? [senderLimit]
-        : [{ bucketKey: source, share: MAILBOX_SOURCE_RATE_SHARE }, senderLimit]
-
-    for (const { bucketKey, share } of limits) {
+    // We model a share of the rate by making each put cost more.
+    for (const { bucketKey, share } of listRateLimits(put)) {
       const buckets = this.#buckets.get(bucketKey) ?? FULL_BUCKETS
       const byCount = take(buckets.envelopesFullAtMs, rates.envelopes, 1 / share, nowMs)
       const byBytes = take(buckets.bytesFullAtMs, rates.bytes, envelope.length / share, nowMs)
@@ -175,6 +182,10 @@ export class PutRateLimits {
 //
 // A mailbox's space is divided, so that neither unimportant mail nor strangers can fill all of it.
 // Stored envelopes are never evicted to make room, because their senders have had a confirmation.
+//
+// A user must leave as much space free as their own envelopes take. So one user can fill half of
+// the space, a second one half of the rest, and so on. With a fixed share for each, a few heavy
+// senders would fill the mailbox, or else a single one could use very little of it.
 
 /**
  * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for
@@ -196,8 +207,7 @@ const NOTHING: Amount = { envelopes: 0, bytes: 0 }
 
 /**
  * A group of envelopes that share a quota. There are groups for each priority (including all lower
- * ones), for all envelopes from strangers, for large envelopes from strangers, and for each network
- * address.
+ * ones), for all envelopes from strangers, for large envelopes from strangers, and for each source.
  */
 type Group = Priority | 'strangers' | 'large' | number
 
@@ -219,7 +229,8 @@ function listQuotas({ priority, sender, source, bytes }: QuotaFields): Quota[] {
   const quotas = priorities.map((group): Quota => ({ group, share: MAILBOX_SHARES[group] }))
 
   if (sender !== 'stranger') {
-    return quotas
+    // A user's group has no share of its own, but `hasRoomFor` needs to know its size.
+    return source === undefined ? quotas : [...quotas, { group: source, share: 1 }]
   }
 
   quotas.push({ group: 'strangers', share: MAILBOX_STRANGERS_SHARE })
@@ -249,6 +260,10 @@ export class Usage {
    * the smallest mailbox.
    */
   hasRoomFor(entry: QuotaFields, { envelopesMax, bytesMax }: MailboxConfig): boolean {
+    const user = entry.sender === 'contact' ? entry.source : undefined
+    const keptFree = (user === undefined ? undefined : this.#groups.get(user)) ?? NOTHING
+    const needed = { envelopes: keptFree.envelopes + 1, bytes: keptFree.bytes + entry.bytes }
+
     return listQuotas(entry).every(({ group, share }) => {
       const used = this.#groups.get(group)
       if (used === undefined) {
@@ -256,7 +271,8 @@ export class Usage {
       }
 
       return (
-        used.envelopes + 1 <= envelopesMax * share && used.bytes + entry.bytes <= bytesMax * share
+        used.envelopes + needed.envelopes <= envelopesMax * share &&
+        used.bytes + needed.bytes <= bytesMax * share
       )
     })
   }

@@ -5,8 +5,8 @@ import type { Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../put-request.ts'
 
 /**
- * A contact has one of the owner's access keys. A stranger has none, and must provide a proof of
- * work.
+ * A contact is logged in, or has one of the owner's access keys. Anyone else is a stranger, and
+ * must provide a proof of work.
  */
 export type SenderKind = 'contact' | 'stranger'
 
@@ -22,8 +22,8 @@ export interface EnvelopeEntry {
   readonly priority: Priority
   readonly sender: SenderKind
   /**
-   * Tells strangers apart by their network address. It is `PutContext.addressHash`, reduced to a
-   * number from 1 to 65,535, and is absent if the edge does not apply limits per address.
+   * Tells users apart, and strangers by their network address (crypto/put-proof.ts). It is absent
+   * for the contacts of an open edge, and for strangers if the edge applies no limits per address.
    */
   readonly source?: number | undefined
   readonly bytes: number
@@ -67,8 +67,8 @@ export interface PutContext {
   readonly audience: Uint8Array
   /** A keyed hash of the sender's network address, if the edge applies limits per address. */
   readonly addressHash?: string | undefined
-  /** True if the sender is the application's server. */
-  readonly isBackend?: boolean
+  /** Set if the sender is a logged-in user, or the application's server. */
+  readonly userSource?: number | undefined
 }
 
 /** A request to store an envelope. The sender's proof has already been verified. */

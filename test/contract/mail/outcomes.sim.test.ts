@@ -397,7 +397,7 @@ it('counts the lifetime of mail from the present when it is sent just after a sl
 })
 
 it('does not fail a message that has filled the mailbox itself, in a put whose response was lost', async () => {
-  const { ada, bob } = await start({ TEST_MAILBOX_MESSAGES_MAX: '4' })
+  const { ada, bob } = await start({ TEST_MAILBOX_MESSAGES_MAX: '8' })
   await bob.tab.close()
   await ada.send([1, 2])
   ada.tab.page.intercept = async (_request, forward) => {
@@ -491,7 +491,7 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   timeout: 300_000,
 }, async () => {
   const count = Number(process.env.MAIL_BACKLOG ?? 400)
-  const capacity = count * 0.75
+  const capacity = (count * 0.75) / 2 // One user gets half of the space for a priority.
   const { team, ada, bob } = await start({
     TEST_MAILBOX_MESSAGES_MAX: String(count),
     BUDGET_SCALE: '20',

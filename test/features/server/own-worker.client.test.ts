@@ -61,7 +61,7 @@ it("does no proof of work, and is not held to a stranger's share of a mailbox", 
   await hasMailbox(bob)
   await bob.close()
 
-  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 22, TEST_MAILBOX_MESSAGES_MAX: 100 } })
+  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 22, TEST_MAILBOX_MESSAGES_MAX: 200 } })
   const to = { userId: bob.userId }
   const sending = Array.from({ length: 60 }, (_, n) => call('send', 'alerts', n, { to }))
   const outcomes = await Promise.all(sending)

@@ -170,7 +170,7 @@ describe('a client with a malicious mailbox', () => {
     const seals = await attacker(bob)
     const envelopes: HostileEnvelope[] = []
 
-    for (let n = 0; n < 160; n++) {
+    for (let n = 0; n < 172; n++) {
       envelopes.push(await seals(numberedContent(n, 240 * KIB)))
     }
 
@@ -184,7 +184,7 @@ describe('a client with a malicious mailbox', () => {
     // The inbox is full, and more envelopes are waiting in the mailbox.
     await expect.poll(() => bob.status()?.inbox, onBusyDisk).toBeGreaterThanOrEqual(full)
 
-    for (let i = 0; i < 20; i++) {
+    for (let i = 0; i <= WINDOW_ENVELOPES * MAILBOX_HELD_WINDOWS; i++) {
       bob.box.ownerSocket?.envelopes([await storedEnvelopeOf(newEnvelope(256 * KIB))])
     }
 
@@ -330,7 +330,7 @@ it('the inbox retains all mail until the first listener is added', async () => {
 })
 
 describe('a client with ten thousand unknown senders', () => {
-  it('evicts unknown senders to make room for new ones, but never evicts a peer that it has written to', async () => {
+  it('evicts unknown senders to make room for new ones, but neither another user nor a peer that it has written to', async () => {
     const storage = memoryStorage()
     const suite = await openSuite()
     const { id, key } = await newOwner()
@@ -339,13 +339,18 @@ describe('a client with ten thousand unknown senders', () => {
     const changes: Changes = new Map()
     state.updateDevice(friend, { ...state.getDevice(friend), isContact: true }, changes)
 
+    const bot = peerIdText(suite.random(32))
+    const findUser = (peer: string) => (peer === bot ? 'bot' : undefined)
+    state.updateDevice(bot, {}, changes)
+
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
-      expect(state.makeRoom(changes)).toBe(true)
+      expect(state.makeRoom(changes, findUser)).toBe(true)
       state.updateDevice(stranger, state.getDevice(stranger), changes)
     }
 
     expect([state.sessionRecords.length, state.knowsDevice(friend)]).toEqual([MAIL_PEERS_MAX, true])
+    expect(state.knowsDevice(bot)).toBe(true)
   })
 })
 

@@ -27,10 +27,10 @@ async function startPair({ isContact = true, vars = {} } = {}) {
 }
 
 it('sends a burst in batches, and fails only the messages that do not fit into the mailbox', async () => {
-  // Messages of normal priority can fill three quarters of a mailbox.
+  // Messages of normal priority can fill three quarters of a mailbox, and one user half of that.
   const capacity = 120
   const { team, bob, sendAll } = await startPair({
-    vars: { TEST_MAILBOX_MESSAGES_MAX: capacity / 0.75 },
+    vars: { TEST_MAILBOX_MESSAGES_MAX: (2 * capacity) / 0.75 },
   })
   await bob.tab.close()
 

@@ -24,7 +24,7 @@ function leaveRoomForOneSession(tab: Tab): Promise<void> {
   })
 }
 
-/** After this, the tab's address gets no more one-time prekeys of the owner. */
+/** After this, the tab's user gets no more one-time prekeys of the owner. */
 function exhaustOneTimePrekeys(tab: Tab, owner: string): Promise<void> {
   return tab.run(async (waypost) => {
     const { edge } = tab.device.team.sdk.getFeatureHost(waypost, 'mail')

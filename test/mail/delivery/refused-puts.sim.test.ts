@@ -6,11 +6,12 @@ import { openCorrespondent } from '../../sim/clients/correspondent.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import { DAY, HOUR, MINUTE, SECOND, startTeam, type Tab } from '../../sim/clients/team.ts'
 
-/** Starts with two users who have written to each other, and so know each other's access keys. */
-async function start() {
-  const team = await startTeam()
-  const ada = await openCorrespondent(team.device('ada'))
-  const bob = await openCorrespondent(team.device('bob'))
+/** Starts with two peers who have written to each other, and so know each other's access keys. */
+async function start({ isOpenEdge = false } = {}) {
+  const team = await startTeam(isOpenEdge ? { vars: { TOKEN_SECRET: undefined } } : {})
+  const options = isOpenEdge ? { token: undefined } : {}
+  const ada = await openCorrespondent(team.device('ada'), options)
+  const bob = await openCorrespondent(team.device('bob'), options)
 
   await bob.send('hello', { to: ada.id })
   await team.advance(5 * SECOND)
@@ -111,7 +112,7 @@ it.each([-3, 3])('acknowledges mail with a clock that is off by %i days', async 
 })
 
 it("keeps a mailbox's access key if only our clock is wrong", async () => {
-  const { team, ada, bob } = await start()
+  const { team, ada, bob } = await start({ isOpenEdge: true })
   await bob.tab.close()
   ada.tab.page.dateErrorMs = 3 * DAY
   await team.advance(MINUTE)
@@ -126,7 +127,7 @@ it("keeps a mailbox's access key if only our clock is wrong", async () => {
 })
 
 it('falls back on a proof of work if the access key is wrong, and keeps doing so', async () => {
-  const { team, ada, bob } = await start()
+  const { team, ada, bob } = await start({ isOpenEdge: true })
   await bob.tab.close()
   refusePuts(ada.tab, 1, 403, 'bad-access')
   await ada.send('first', { to: bob.id })

@@ -221,3 +221,29 @@ describe('a mailbox with an attacker among its unknown senders', () => {
     }
   })
 })
+
+describe('a mailbox with an attacker among its logged-in users', () => {
+  it.each([4, 256])('has room at every priority after floods of %i KiB at all of them', (size) => {
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 1_000, bytesMax: 8_192 * KIB })
+    for (const [at, priority] of PRIORITIES.toReversed().entries()) {
+      flood(box, 1_000 * (at + 1), { source: 1, priority, bytes: size * KIB })
+    }
+
+    for (const [at, priority] of PRIORITIES.entries()) {
+      expect(reasonOf(box.put(at, { source: 2, priority, bytes: 256 * KIB }))).toBe('ok')
+    }
+  })
+
+  it('gives each further attacker half of what is left', () => {
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 128 })
+    const kept = [1, 2, 3, 4].map((source) => flood(box, 100 * source, { source }).kept)
+    expect(kept).toEqual([48, 24, 12, 6])
+  })
+
+  it('has a separate rate limit for each user', () => {
+    const box = new TestMailbox()
+    for (const source of [1, 2]) {
+      expect(flood(box, 2_000 * source, { source })).toEqual({ kept: 1_000, why: 'rate-limited' })
+    }
+  })
+})

@@ -22,7 +22,7 @@ const FRAMES_EVER = {
 
 describeNumbers([
   ['mail frames', MAIL_FRAME, FRAMES_EVER],
-  ['mail proofs', MAIL_PROOF, { 1: 'access', 2: 'proofOfWork' }],
+  ['mail proofs', MAIL_PROOF, { 1: 'access', 2: 'proofOfWork', 3: 'login' }],
 ])
 
 it('mail frames and core frames use different type numbers, because both are sent over a mailbox socket', () => {

@@ -229,7 +229,7 @@ describe('the mailbox README', () => {
   it('shows every frame', () => {
     const shown = blocks.map((block) => decodeMail(annotated(block).bytes).kind)
     expect(new Set(shown)).toEqual(new Set(KINDS))
-    expect(Object.keys(MAIL_PROOF)).toEqual(['access', 'proofOfWork'])
+    expect(Object.keys(MAIL_PROOF)).toEqual(['access', 'proofOfWork', 'login'])
   })
 })
 
