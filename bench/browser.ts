@@ -109,3 +109,21 @@ export function removeNativeAlgorithms(): void {
 
   Reflect.deleteProperty(SubtleCrypto, 'supports')
 }
+
+declare global {
+  /** The size of all WebSocket messages that the page has received. */
+  var socketBytes: number
+}
+
+/** Runs in the page before its scripts. */
+export function countSocketBytes(): void {
+  globalThis.socketBytes = 0
+  globalThis.WebSocket = class extends WebSocket {
+    constructor(...args: ConstructorParameters<typeof WebSocket>) {
+      super(...args)
+      this.addEventListener('message', ({ data }) => {
+        socketBytes += data.byteLength ?? new Blob([data]).size
+      })
+    }
+  }
+}

@@ -21,7 +21,7 @@ import {
   WAYPOST,
   within,
 } from './benchmark.ts'
-import { openBrowser, openProfile } from './browser.ts'
+import { countSocketBytes, openBrowser, openProfile } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { BROADBAND } from './internet.ts'
 import type {} from './pages/editor.ts'
@@ -97,24 +97,6 @@ async function shareText(writer: Page, reader: Page, text = smallText()): Promis
   await call(writer, 'paste', text.update)
   await call(reader, 'shownAt', text.length)
   await Promise.all([call(writer, 'saved'), sleep(SETTLE_MS)])
-}
-
-declare global {
-  /** The size of all WebSocket messages that the page has received. */
-  var socketBytes: number
-}
-
-/** Runs in the page before its scripts. */
-function countSocketBytes(): void {
-  globalThis.socketBytes = 0
-  globalThis.WebSocket = class extends WebSocket {
-    constructor(...args: ConstructorParameters<typeof WebSocket>) {
-      super(...args)
-      this.addEventListener('message', ({ data }) => {
-        socketBytes += data.byteLength ?? new Blob([data]).size
-      })
-    }
-  }
 }
 
 /** Opens a writer and a reader for each library, on this machine and without TLS. */

@@ -13,6 +13,7 @@ import { distantChat, distantFile, lossyFile, nearbyFile } from './file.ts'
 import { joinNewRoom, joinNewVisitor } from './join.ts'
 import { mail } from './mail.ts'
 import { idleMemory } from './memory.ts'
+import { mailInBrowsers } from './messenger.ts'
 import { newcomer } from './newcomer.ts'
 import { busyCores, publish } from './publish.ts'
 import { relayLowLoad, relaySaturation } from './relay.ts'
@@ -48,6 +49,7 @@ const ALL: readonly Benchmark[] = [
   streamRelay,
   streamDirect,
   mail,
+  mailInBrowsers,
   joinNewRoom,
   joinNewVisitor,
   ...scaling,

@@ -25,6 +25,7 @@ export type Library =
   | 'PartyKit'
   | 'y-websocket'
   | 'Hocuspocus'
+  | 'Nostr'
 
 export interface Stage<Name extends Library> {
   readonly internet: Internet
@@ -110,6 +111,12 @@ export async function startCompetitor(
   if (library === 'PartyKit') {
     const script = await bundle({ entryPoints: ['bench/bare/partyserver.ts'], minify: true })
     const classes = { Chat: 'Chat', Lobby: 'Lobby' }
+    return stack.use(await startWorkerd({ script, classes, settings: {} })).port
+  }
+
+  if (library === 'Nostr') {
+    const script = await bundle({ entryPoints: ['bench/bare/nostr-relay.ts'], minify: true })
+    const classes = { RELAY: 'NostrRelay' }
     return stack.use(await startWorkerd({ script, classes, settings: {} })).port
   }
 
