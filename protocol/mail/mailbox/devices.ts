@@ -71,7 +71,10 @@ export interface DeviceSummary {
 }
 
 /** Returns undefined if the device is unknown, or has been removed. */
-export function slotOfDevice(devices: readonly StoredDevice[], deviceId: string): number | undefined {
+export function slotOfDevice(
+  devices: readonly StoredDevice[],
+  deviceId: string,
+): number | undefined {
   const slot = devices.findIndex(({ id, isRemoved }) => id === deviceId && !isRemoved)
   return slot < 0 ? undefined : slot
 }
