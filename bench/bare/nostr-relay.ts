@@ -1,5 +1,5 @@
-// The least that private messages (NIP-17) need of a Nostr relay: it stores each event, and sends it
-// to the subscriber whom its `p` tag names. It verifies no signature, and has no limits.
+// The least that private messages (NIP-17) need of a Nostr relay: it stores each event, and sends
+// it to the subscriber whom its `p` tag names. It verifies no signature, and has no limits.
 
 import { DurableObject } from 'cloudflare:workers'
 

@@ -287,6 +287,7 @@ const REFUSAL_LABELS: Readonly<Record<string, string>> = {
   'too-large': 'Too large',
   'over-quota': 'Mailbox full',
   'bad-access': 'No permission to write to a mailbox',
+  'not-logged-in': 'Mail from a guest without a proof of work',
   'bad-proof-of-work': 'Invalid proof of work',
   'stale-proof-of-work': 'Expired proof of work',
   'pass-missing': 'Missing pass',

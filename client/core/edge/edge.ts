@@ -189,16 +189,23 @@ export class Edge {
       throw this.#fatalError
     }
 
-    if (this.#heldPass !== undefined && Date.now() < this.#heldPass.untilMs) {
-      return this.#heldPass.pass
+    const held = this.#usablePass
+    if (held !== undefined) {
+      return held
     }
 
     if (room !== undefined) {
       return toBase64url(await this.signRequest({ room, signal }))
     }
 
+    // Another caller's request may succeed while we wait for the code.
     const { requestPass } = await loadRequestCode()
-    return requestPass(this, signal)
+    return this.#usablePass ?? requestPass(this, signal)
+  }
+
+  get #usablePass(): string | undefined {
+    const held = this.#heldPass
+    return held !== undefined && Date.now() < held.untilMs ? held.pass : undefined
   }
 
   /**

@@ -1,4 +1,4 @@
-// Tests how mail depends on the tokens of a closed edge.
+// Tests how mail depends on the tokens of a closed edge, and what logged-in users may send.
 
 import { beforeEach, expect, it } from 'vitest'
 import { MAILBOX_FREE_DRAWS } from '../../../protocol/mail/mailbox/limits.ts'
