@@ -196,3 +196,22 @@ it('makes two calls to mailboxes and writes four rows there, for a message with 
   const { calls, rows } = await sendAndReadMeters()
   expect(await sendAndReadMeters()).toEqual({ calls: calls + 2, rows: rows + 4 })
 })
+
+it('opens a first mailbox in four round trips, of which one enrols the device', async () => {
+  const { edge, world } = team
+  const answer = edge.answer.bind(edge)
+  let roundTrips = 0
+
+  // The edge is so slow that all requests which do not wait for each other overlap.
+  edge.answer = async (request) => {
+    const roundTrip = roundTrips + 1
+    await new Promise<void>((resolve) => world.at(world.nowMs + 500, () => edge.realm.run(resolve)))
+    roundTrips = Math.max(roundTrips, roundTrip)
+
+    return answer(request)
+  }
+
+  const ada = await open('ada')
+  expect(await ada.status()).toMatchObject({ state: 'open' })
+  expect(roundTrips).toBe(4)
+})

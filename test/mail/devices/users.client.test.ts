@@ -353,7 +353,7 @@ it('mail to a mailbox that does not list its device yet waits, and is then encry
   const messages = put.mock.calls
     .flatMap(([, puts]) => puts)
     .filter(({ priority }) => priority === 'normal')
-  expect(messages.map(({ proof }) => proof.kind)).toEqual(['proofOfWork', 'access', 'access'])
+  expect(messages.map(({ proof }) => proof.kind)).toEqual(['login', 'access', 'access'])
 })
 
 describe('when a user signs out', () => {
