@@ -13,6 +13,10 @@ run(async (query, onMessage) => {
   const address = getPublicKey(key)
 
   const relay = await Relay.connect(`wss://${location.host}/relay`)
+
+  // Encrypting a burst can block the page for longer than the default timeout.
+  relay.publishTimeout = 60_000
+
   await new Promise<void>((oneose) => {
     relay.subscribe([{ kinds: [GiftWrap], '#p': [address] }], {
       oneose,
