@@ -169,7 +169,7 @@ export class Network {
     )
 
     await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
-    const news = await openTopic<string>(waypost, 'news', PATIENT).ready
+    const news = await openTopic<string>(waypost, 'news', { ...PATIENT, mesh: true }).ready
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
     news.on('message', (text, { via }) => void peer.received.set(text, via))
     this.peers.push(peer)

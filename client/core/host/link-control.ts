@@ -19,6 +19,8 @@ interface LinkControl {
   onChange(handler: (endpoint: Endpoint) => void): void
   /** Opens a direct connection to an endpoint that is reachable through a room or a circuit. */
   connect(endpoint: Endpoint): void
+  /** Like `connect`, but leaves the first offer to the endpoint, so that two do not collide. */
+  awaitOffer(endpoint: Endpoint): void
   /** Lets the application exchange messages with the endpoint, as if they shared a room. */
   reveal(endpoint: Endpoint): void
   /**
@@ -98,6 +100,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     },
     onChange: (handler) => getRegistry(client).watchLinks(handler),
     connect: (endpoint) => links.findByEndpoint(endpoint)?.connect(),
+    awaitOffer: (endpoint) => links.findByEndpoint(endpoint)?.awaitOffer(),
     reveal: (endpoint) => links.findByEndpoint(endpoint)?.reveal(),
     holdWhile: (needs) => {
       links.holders.add(needs)

@@ -227,12 +227,17 @@ export class SelectiveMeeting extends Meeting {
     this.room.connection.dispatch({ kind: 'setMetadata', metadata })
   }
 
-  override connect(endpoint: Endpoint): void {
+  /** Gives a member a link that the room relays, without opening a direct connection. */
+  reach(endpoint: Endpoint): void {
     const member = this.findMember(endpoint)
     if (member !== undefined) {
       this.#ensureLink(member)
-      super.connect(member)
     }
+  }
+
+  override connect(endpoint: Endpoint): void {
+    this.reach(endpoint)
+    super.connect(endpoint)
   }
 
   /** Reports the member's arrival if we have withheld it so far, or if its link has ended since. */

@@ -133,10 +133,11 @@ export class Groups {
     this.#temporary = undefined
   }
 
-  connect(endpoint: Endpoint): void {
+  /** Lets us send messages to a member through its group's room. */
+  reach(endpoint: Endpoint): void {
     const isInHomeGroup = this.#home?.member(toEndpointKey(endpoint)) !== undefined
     const group = isInHomeGroup ? this.#home : this.#temporary
-    group?.connect(endpoint)
+    group?.reach(endpoint)
   }
 
   /**
@@ -321,8 +322,8 @@ class GroupRoom {
     this.#notifyChange()
   }
 
-  connect(endpoint: Endpoint): void {
-    this.#meeting.connect(endpoint)
+  reach(endpoint: Endpoint): void {
+    this.#meeting.reach(endpoint)
   }
 
   leave(): void {

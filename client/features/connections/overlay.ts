@@ -27,6 +27,7 @@ import { getLinks } from '../../core/internals.ts'
 import type { Circuits } from './circuits.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
+import type { Pool } from './pool.ts'
 import type { Traffic } from './traffic.ts'
 import type {
   Holder,
@@ -64,6 +65,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   /** Has our paths to the peers that a neighbour has introduced. */
   readonly #circuits: Circuits
   readonly #groups: Groups
+  readonly #pool: Pool
   /** Keeps the links to our neighbours open in the connection pool. */
   readonly #holder: Holder
   readonly #machine: Topology
@@ -88,6 +90,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#settings = settings
     this.#traffic = traffic
     this.#circuits = circuits
+    this.#pool = pool
 
     // None of these parts calls back before the constructor has returned.
     this.#groups = new Groups(host, settings, (input) => this.#onGroupInput(input))
@@ -111,6 +114,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       random: Math.random,
       settings: this.#settings,
       getRoundTripMs: (key) => getLinks(this.#host).find(parseEndpointKey(key))?.roundTripMs,
+      isPoolFull: () => !this.#holder.hasCapacity,
     })
   }
 
@@ -199,9 +203,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#leaving.abort()
     this.#runner.stop()
 
-    // `prune` tells a peer that we are no longer its neighbour.
-    for (const endpoint of this.neighbours) {
-      this.#sendTopologyMessage(toEndpointKey(endpoint), { kind: 'prune' })
+    // `prune` tells a peer that we are no longer its neighbour, or will not become one after all.
+    for (const endpointKey of this.#machine.occupants) {
+      this.#sendTopologyMessage(endpointKey, { kind: 'prune' })
     }
 
     this.#neighbours.clear()
@@ -290,8 +294,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'publishPlacement':
         return this.#groups.publishPlacement(effect.placement)
 
+      case 'reach':
+        return this.#reach(effect.peer, effect.introducer)
+
       case 'hold':
-        return this.#hold(effect.peer, effect.introducer)
+        return this.#hold(effect.peer)
 
       case 'release':
         return this.#holder.release(parseEndpointKey(effect.peer))
@@ -309,21 +316,34 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   /** A peer is reached through the neighbour that introduced it, or else through our group. */
-  #hold(endpointKey: string, introducer: string | undefined): void {
-    const endpoint = parseEndpointKey(endpointKey)
+  #reach(endpointKey: string, introducer: string | undefined): void {
+    if (introducer === undefined) {
+      this.#groups.reach(parseEndpointKey(endpointKey))
+    } else {
+      this.#circuits.openIntroduced(endpointKey, introducer)
+    }
+  }
 
-    this.#holder.hold(endpoint, () => {
-      if (introducer === undefined) {
-        this.#groups.connect(endpoint)
-      } else {
-        this.#circuits.openIntroduced(endpointKey, introducer)
-      }
-    })
+  #hold(endpointKey: string): void {
+    const endpoint = parseEndpointKey(endpointKey)
+    const links = getLinks(this.#host)
+
+    // Both ends hold the link at about the same time. If both made an offer, one would be wasted.
+    const isOfferOurs = toEndpointKey(this.#host.self) < endpointKey
+    const connect = () => (isOfferOurs ? links.connect(endpoint) : links.awaitOffer(endpoint))
+
+    // The pool takes a link through a circuit for open, and so would not try a direct connection.
+    if (this.#circuits.has(endpointKey)) {
+      connect()
+    }
+
+    this.#holder.hold(endpoint, connect)
   }
 
   #sendTopologyMessage(endpointKey: string, message: TopologyMessage): void {
     const frame = { kind: 'topology', overlay: this.#id, message } as const
-    void this.#traffic.sendNow(parseEndpointKey(endpointKey), frame)
+    void this.#traffic.sendNow(parseEndpointKey(endpointKey), frame, { waitsForKeys: true })
+    this.#pool.closeLaterIfRelayed(endpointKey)
   }
 
   // ---- our neighbours ---------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 // and closes links as it decides.
 
 import { parseEndpointKey, toEndpointKey } from '../../../protocol/features/connections/frames.ts'
-import { CONNECTING_MAX } from '../../../protocol/features/connections/limits.ts'
+import { CONNECTING_MAX, GRAFT_WAIT_MS } from '../../../protocol/features/connections/limits.ts'
 import {
   ConnectionManager,
   type LinkReport,
@@ -12,11 +12,13 @@ import {
 } from '../../../protocol/features/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import {
+  type Alarm,
   type Endpoint,
   type FeatureHost,
   MachineRunner,
   nowMs,
   oncePerMicrotask,
+  setAlarm,
 } from '../../core/index.ts'
 import { extendCore, getLinks, isServer } from '../../core/internals.ts'
 import type { Circuits } from './circuits.ts'
@@ -41,6 +43,8 @@ export class Pool {
   readonly #machine: ConnectionManager
   readonly #runner: MachineRunner<ManagerInput, ManagerEffect>
   readonly #holders = new Map<string, HolderState>()
+  /** The deadlines of `closeLaterIfRelayed`, by endpoint key. */
+  readonly #closeAlarms = new Map<string, Alarm>()
   #lastHolderId = 0
 
   constructor(
@@ -70,13 +74,21 @@ export class Pool {
       this.#machine.keepsOpenWithoutRoom(toEndpointKey(endpoint)),
     )
     getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
-    host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
+    host.signal.addEventListener('abort', () => this.#stop(), { once: true })
 
     if (host.signal.aborted) {
       this.#runner.stop()
     }
 
     this.onSettingsChanged()
+  }
+
+  #stop(): void {
+    this.#runner.stop()
+
+    for (const alarm of this.#closeAlarms.values()) {
+      alarm.cancel()
+    }
   }
 
   /**
@@ -129,6 +141,29 @@ export class Pool {
   /** Returns true if one of our own holders holds the link. */
   isHeld(endpointKey: string): boolean {
     return this.#machine.isHeld(endpointKey)
+  }
+
+  /**
+   * Overlays ask a peer over a relayed link before they hold it. The manager does not know such a
+   * link, so this ends it if nothing has come of the request. Another call starts the wait anew.
+   */
+  closeLaterIfRelayed(endpointKey: string): void {
+    if (this.#host.signal.aborted) {
+      return
+    }
+
+    const close = () => {
+      const links = getLinks(this.#host)
+      const link = links.find(parseEndpointKey(endpointKey))
+      this.#closeAlarms.delete(endpointKey)
+
+      if (link !== undefined && !link.hasOrAwaitsDirect && !this.isHeld(endpointKey)) {
+        links.close(link.endpoint)
+      }
+    }
+
+    this.#closeAlarms.get(endpointKey)?.cancel()
+    this.#closeAlarms.set(endpointKey, setAlarm(nowMs() + GRAFT_WAIT_MS, close))
   }
 
   /** Records that the peer has started or stopped holding its end of the link. */

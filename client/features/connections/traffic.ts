@@ -156,15 +156,15 @@ export class Traffic implements StreamShaper {
   }
 
   /** Sends a small control frame with the highest priority, bypassing all bandwidth limits. */
-  sendNow(to: Endpoint, frame: Frame): Promise<boolean> {
-    return this.#transmit(to, encodeFrame(frame), { priority: 'critical' })
+  sendNow(to: Endpoint, frame: Frame, { waitsForKeys = false } = {}): Promise<boolean> {
+    return this.#transmit(to, encodeFrame(frame), { priority: 'critical', waitsForKeys })
   }
 
   /**
    * Hands a frame to the link. The share `exempt` keeps the link from applying the bandwidth limits
    * to it a second time.
    */
-  #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
+  #transmit(to: Endpoint, bytes: Uint8Array, options: SendOptions): Promise<boolean> {
     return trySend(this.#host, to, bytes, { ...options, share: 'exempt' })
   }
 

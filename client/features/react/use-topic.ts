@@ -9,7 +9,8 @@ import { useValue } from './values.ts'
 /**
  * Subscribes to a topic while the component is mounted, and re-renders when its `state`, `error` or
  * `size` changes. It is undefined while the code for topics downloads, and while the name is
- * missing.
+ * missing. It takes the options of `openTopic()`, of which `mesh` must be the same wherever the
+ * topic is in use.
  *
  * @example
  * const [headline, setHeadline] = useState('')
@@ -26,7 +27,7 @@ export function useTopic<Message = unknown>(
     return openTopic(waypost, name as string, options)
   }
 
-  const key = JSON.stringify(['topic', name, options?.password])
+  const key = JSON.stringify(['topic', name, options?.password, options?.mesh ?? false])
   const request = { parent: waypost, key, waypost, open }
   const topic = useFeatureHandle(name === undefined || name === null ? undefined : request)
   useValue(topic, 'size', ({ size }) => size)

@@ -23,15 +23,25 @@ export interface TopicOptions<Message> extends ChannelOptions<Message>, HandleOp
    */
   readonly password?: string
   /**
-   * Tunes how subscribers recover lost messages from each other. The defaults suit typical internet
-   * connections.
+   * Also links this client directly to some of the other subscribers that have this option, so that
+   * messages keep flowing while the edge is unreachable. That takes more code, connections and
+   * traffic, and **shows the user's IP address to strangers**. All open handles on a topic must
+   * agree on it. Default: false, but true in Node.
+   *
+   * @example
+   * const scores = openTopic(waypost, 'scores', { mesh: true })
+   */
+  readonly mesh?: boolean
+  /**
+   * Tunes how subscribers recover lost messages from each other, and so needs `mesh`. The defaults
+   * suit typical internet connections.
    */
   readonly gossip?: Partial<GossipSettings>
 }
 
 /**
- * A subscription to a topic, as returned by `openTopic()`. While its state is `offline`,
- * messages still travel over direct links between subscribers.
+ * A subscription to a topic, as returned by `openTopic()`. While its state is `offline`, messages
+ * travel only between subscribers that have the option `mesh`.
  */
 export interface Topic<Message = unknown> extends Handle {
   readonly name: string
@@ -44,8 +54,8 @@ export interface Topic<Message = unknown> extends Handle {
   readonly size: number
   /**
    * Publishes a message to all other subscribers, and resolves once the relay has accepted it. If
-   * the relay is unreachable, the message is delivered over direct links immediately, but the call
-   * keeps waiting for the relay.
+   * the relay is unreachable, the call keeps waiting for it, although a `mesh` delivers the message
+   * immediately.
    *
    * @throws {WaypostError} `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`. After
    * 30 s it rejects with `timeout`, which means that the outcome is unknown, as does `read-only`.
@@ -60,8 +70,8 @@ export interface Topic<Message = unknown> extends Handle {
 export interface TopicSendOptions extends SendOptions {
   /**
    * After the relay has accepted the message, also waits until this many different peers have
-   * confirmed that they have it. Only direct neighbours can confirm, and a subscriber has about six
-   * of them, or three on a phone. Default: 0. Maximum: 12.
+   * confirmed that they have it. It needs the option `mesh`, because only neighbours can confirm. A
+   * subscriber has about six of them, or three on a phone. Default: 0. Maximum: 12.
    *
    * @example
    * await news.send('The vote is open.', { confirmations: 3, timeoutMs: 5_000 })

@@ -14,7 +14,7 @@ import {
   shareResource,
   type Waypost,
 } from '../../core/index.ts'
-import { getOpenHandle, requireSubtle } from '../../core/internals.ts'
+import { getOpenHandle, isServer, requireSubtle } from '../../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 
@@ -47,7 +47,10 @@ export function openTopic<Message = unknown>(
   options: TopicOptions<Message> = {},
 ): Topic<Message> {
   checkArguments(name, options)
-  const { password, schema, gossip, compress } = options
+  const { password, schema, gossip, compress, mesh = isServer() } = options
+  if (gossip !== undefined && !mesh) {
+    throw new TypeError('openTopic: gossip tunes the mesh, so it needs `mesh: true`')
+  }
 
   const { resource, instance } = shareResource<Events, OpenTopic>(waypost, {
     title: `the topic '${name}'`,
@@ -56,9 +59,10 @@ export function openTopic<Message = unknown>(
 
     // Calls that share a subscription must agree on these settings, unless they leave one
     // undefined. A missing schema becomes null, so that it does not match an existing schema.
-    settings: { schema: schema ?? null, compress },
+    settings: { schema: schema ?? null, compress, mesh },
     settingsByValue: { gossip: gossip && { ...GOSSIP_DEFAULTS, ...gossip } },
-    create: (created, predecessor) => startWhenReady(waypost, name, options, created, predecessor),
+    create: (created, predecessor) =>
+      startWhenReady(waypost, name, { ...options, mesh }, created, predecessor),
   })
 
   const handle = new OpenHandle(resource)
@@ -119,6 +123,7 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
     'schema',
     'compress',
     'password',
+    'mesh',
     'gossip',
     'timeoutMs',
     'signal',
@@ -134,9 +139,11 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
     )
   }
 
-  const { password, schema, gossip, compress = true } = options
-  if (typeof compress !== 'boolean') {
-    throw new TypeError('openTopic: compress must be a boolean')
+  const { password, schema, gossip } = options
+  for (const flag of ['compress', 'mesh'] as const) {
+    if (options[flag] !== undefined && typeof options[flag] !== 'boolean') {
+      throw new TypeError(`openTopic: ${flag} must be a boolean`)
+    }
   }
 
   // Reject a password that is accidentally undefined, because the topic would otherwise be public.

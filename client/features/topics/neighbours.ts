@@ -1,4 +1,4 @@
-// Manages a topic's direct links on behalf of subscription.ts. The relay assigns us to groups, from
+// Manages the direct links of a topic with the option `mesh`. The relay assigns us to groups, from
 // which the `connections` feature picks our neighbours in the topic's overlay. That feature is
 // loaded only after the welcome, so it does not delay the first message.
 //
@@ -19,8 +19,8 @@ import {
   needsOtherGroups,
   REGROUP_MS,
 } from '../../../protocol/features/topics/limits.ts'
-import type { Endpoint, FeatureHost, Waypost } from '../../core/index.ts'
-import { joinOverlay, type Overlay } from '../connections/index.ts'
+import { type Endpoint, type FeatureHost, loadCode, type Waypost } from '../../core/index.ts'
+import type { Overlay } from '../connections/index.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
@@ -44,9 +44,6 @@ interface AssignedGroups {
 type Membership =
   | { readonly state: 'none' | 'joining' }
   | { readonly state: 'joined'; readonly overlay: Overlay; readonly edgeKey: string }
-
-/** The size from which messages are compressed, until an overlay supplies its own threshold. */
-const COMPRESS_FROM_BYTES = 512
 
 export class Neighbours {
   readonly #ports: NeighbourPorts
@@ -83,8 +80,8 @@ export class Neighbours {
     return [...this.#endpoints.values()]
   }
 
-  get compressFromBytes(): number {
-    return this.#overlay?.compressFromBytes ?? COMPRESS_FROM_BYTES
+  get compressFromBytes(): number | undefined {
+    return this.#overlay?.compressFromBytes
   }
 
   onRelayFrame(frame: TopicFrame): void {
@@ -229,7 +226,8 @@ export class Neighbours {
     this.#overlay.setSize(this.#topicSize)
   }
 
-  #openOverlay(edgeKey: string): Promise<Overlay> {
+  async #openOverlay(edgeKey: string): Promise<Overlay> {
+    const { joinOverlay } = await loadCode(() => import('../connections/index.ts'))
     const { waypost, name, dispatch, report } = this.#ports
 
     const isOpenEdge = edgeKey === ''

@@ -31,6 +31,7 @@ import { messageTooLargeError, type TopicCodec } from './codec.ts'
 
 export interface PublisherPorts {
   readonly name: string
+  readonly hasMesh: boolean
   readonly codec: TopicCodec
   /** Aborted when the topic closes, which ends the pending `send` calls. */
   readonly closed: AbortSignal
@@ -98,7 +99,7 @@ export class Publisher {
   }
 
   async send(value: unknown, options: TopicSendOptions = {}): Promise<void> {
-    checkSendOptions(options)
+    checkSendOptions(options, this.#ports)
     this.#ports.closed.throwIfAborted()
 
     const plain = encodeBody([value])
@@ -325,7 +326,7 @@ export class Publisher {
   }
 }
 
-function checkSendOptions(options: TopicSendOptions): void {
+function checkSendOptions(options: TopicSendOptions, { hasMesh }: PublisherPorts): void {
   checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
   checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
 
@@ -336,6 +337,10 @@ function checkSendOptions(options: TopicSendOptions): void {
 
   if (confirmations > 0 && options.reliable === false) {
     throw new TypeError('send: an unreliable message cannot have confirmations')
+  }
+
+  if (confirmations > 0 && !hasMesh) {
+    throw new TypeError('send: only neighbours can confirm, so open the topic with `mesh: true`')
   }
 }
 
@@ -353,7 +358,7 @@ function sendTimeoutError(timeoutMs: number, progress: SendProgress): WaypostErr
 
   return new WaypostError(
     'timeout',
-    `send: the relay did not confirm the message within ${timeoutMs} ms; subscribers with direct links may have it`,
+    `send: the relay did not confirm the message within ${timeoutMs} ms; some subscribers may have it`,
   )
 }
 

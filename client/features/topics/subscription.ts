@@ -45,6 +45,9 @@ type Events = TopicEvents<unknown>
  */
 const WAITING_MAX = 100
 
+/** The size from which messages are compressed, unless an overlay supplies its own threshold. */
+const COMPRESS_FROM_BYTES = 512
+
 export class Subscription {
   readonly #name: string
   #topicSize = 0
@@ -55,7 +58,8 @@ export class Subscription {
   readonly #gossip: Gossip
   readonly #runner: MachineRunner<GossipInput, GossipEffect>
   readonly #publisher: Publisher
-  readonly #neighbours: Neighbours
+  /** Undefined without the option `mesh`. */
+  readonly #neighbours: Neighbours | undefined
   readonly #getInbox = oncePer((handle: OpenHandle<Events>) => new TopicInbox(handle))
   /** The machine's checks run one at a time, so that messages stay in order. */
   readonly #checks = new SerialQueue()
@@ -82,10 +86,17 @@ export class Subscription {
     this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
 
     this.#relay = this.#createRelaySocket(cipher.tag)
-    this.#neighbours = this.#createNeighbours(cipher.tag)
     this.#publisher = this.#createPublisher(options)
 
-    reportLinks(host, () => this.#neighbours.endpoints, this.#closing.signal)
+    if (options.mesh) {
+      const neighbours = this.#createNeighbours(cipher.tag)
+      this.#neighbours = neighbours
+      reportLinks(host, () => neighbours.endpoints, this.#closing.signal)
+    } else {
+      // Nobody will ask us for the messages that we receive, so the machine need not cache them.
+      this.#runner.dispatch({ kind: 'forwardingChanged', isForwarder: false })
+    }
+
     this.#stopWatchingEdges = getEdges(host).on('moved', () => this.#onEdgeSwitched())
     resource.timeoutError = () => this.#relay.toUnreachableError()
     resource.onEnd = (error) => this.#shutDown(error)
@@ -122,9 +133,10 @@ export class Subscription {
     })
   }
 
-  #createPublisher({ compress }: TopicOptions<unknown>): Publisher {
+  #createPublisher({ compress, mesh }: TopicOptions<unknown>): Publisher {
     return new Publisher({
       name: this.#name,
+      hasMesh: mesh === true,
       trace: (message, result) => traceSent(this.#host, message, result),
       codec: this.#codec,
       dropped: this.#host.report.dropped,
@@ -134,7 +146,9 @@ export class Subscription {
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () =>
-        compress === false ? Number.POSITIVE_INFINITY : this.#neighbours.compressFromBytes,
+        compress === false
+          ? Number.POSITIVE_INFINITY
+          : (this.#neighbours?.compressFromBytes ?? COMPRESS_FROM_BYTES),
       dispatch: (input) => this.#runner.dispatch(input),
     })
   }
@@ -183,7 +197,7 @@ export class Subscription {
     this.#runner.dispatch({ kind: 'frames', from: RELAY, frames })
 
     for (const frame of frames) {
-      this.#neighbours.onRelayFrame(frame)
+      this.#neighbours?.onRelayFrame(frame)
 
       if (frame.kind === 'welcome') {
         this.#onWelcome(frame.edgeKey)
@@ -227,10 +241,10 @@ export class Subscription {
         if (effect.to === RELAY) {
           return this.#relay.send(effect.frames)
         }
-        return this.#neighbours.send(effect.to, effect.frames, this.#codec.ownCertificateId)
+        return this.#neighbours?.send(effect.to, effect.frames, this.#codec.ownCertificateId)
 
       case 'rateNeighbour':
-        return this.#neighbours.rate(effect.neighbour, effect.conduct)
+        return this.#neighbours?.rate(effect.neighbour, effect.conduct)
 
       case 'checkCertificate':
       case 'checkMessage':

@@ -17,9 +17,7 @@ interface PeerBackoff {
   readonly untilMs: number
   /** The number of consecutive failures, which sets the length of the next delay. */
   readonly failures: number
-  /**
-   * True if the peer misbehaved, rather than merely failed. Its own requests are then refused too.
-   */
+  /** True if the peer's own requests are refused too. */
   readonly isAvoided: boolean
 }
 
@@ -28,9 +26,10 @@ export class Backoff {
 
   /**
    * Records a failure, which doubles the delay before the next attempt. The delay is reset if
-   * `AVOID_MS` passes after the end of the backoff without another failure.
+   * `AVOID_MS` passes after the end of the backoff without another failure. With `isAvoided`, the
+   * peer's own requests are refused during the delay too.
    */
-  recordFailure(peer: string, nowMs: number): void {
+  recordFailure(peer: string, nowMs: number, { isAvoided = false } = {}): void {
     if (this.isAvoided(peer, nowMs)) {
       return
     }
@@ -40,7 +39,7 @@ export class Backoff {
     const failures = hasFailedRecently ? last.failures : 0
 
     const untilMs = nowMs + backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
-    this.#entries.set(peer, { untilMs, failures: failures + 1, isAvoided: false })
+    this.#entries.set(peer, { untilMs, failures: failures + 1, isAvoided })
   }
 
   /** Excludes a peer for a fixed time, which further failures neither shorten nor extend. */

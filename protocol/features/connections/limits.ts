@@ -1,11 +1,10 @@
 // Constants of the connection pool, overlays and bandwidth shaping that several files share.
 // settings.ts has the configurable values.
 
-/**
- * Timeout for the reply to a `graft` message, and for the roster of a group that we have just
- * joined.
- */
+/** Timeout for a neighbour's reply, and for the roster of a group that we have just joined. */
 export const ANSWER_WAIT_MS = 5_000
+/** Timeout for the reply to a `graft` message, which first needs an exchange of keys. */
+export const GRAFT_WAIT_MS = 15_000
 /** Maximum number of peers in an `introduce` message. A longer list is malformed. */
 export const INTRODUCTIONS_MAX = 12
 /**

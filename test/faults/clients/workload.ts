@@ -542,7 +542,8 @@ export class Workload {
   }
 
   async #openTopic(): Promise<undefined> {
-    this.#topic = await openTopic<Message>(this.#waypost, 'news', OPEN_LIMITS).ready
+    this.#topic = await openTopic<Message>(this.#waypost, 'news', { ...OPEN_LIMITS, mesh: true })
+      .ready
     this.#topic.on('message', (message, { via }) => this.#received(message, via))
     this.#topic.on('missed', () => this.#record({ type: 'topic-missed' }))
     this.#topic.on('state', this.#recordState('topic'))

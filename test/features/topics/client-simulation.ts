@@ -55,6 +55,8 @@ class TopicWorkload implements FeatureWorkload {
     const subscriber: Subscriber = { client, topic: undefined, missedAtMs: 0, received: new Set() }
     const options = {
       timeoutMs: OPEN_TIMEOUT_MS,
+      // Every third subscriber relies on the edge alone.
+      mesh: this.#subscribers.size % 3 !== 2,
       ...(this.#password && { password: this.#password }),
     }
     this.#subscribers.set(client, subscriber)

@@ -1,9 +1,9 @@
 // Chooses the neighbours of one peer in one overlay. A candidate (candidates.ts) becomes the
 // occupant of a slot (slots.ts), and goes through three states:
 //
-//   connecting  the link is being opened
 //   grafting    we have sent `graft` ("be my neighbour"), to which it answers `accept` or `prune`
-//   accepted    it is our neighbour, until either side sends `prune`
+//   connecting  both sides have agreed, and the direct link is being opened
+//   linked      it is our neighbour, until either side sends `prune`
 //
 // Periodic rounds retry empty slots and replace neighbours. The host,
 // client/features/connections/overlay.ts, sends the messages, and keeps a link open from a `hold`
@@ -12,7 +12,8 @@
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.
 // 2. Each `hold` effect is eventually followed by exactly one `release` effect for the same peer.
-// 3. A neighbour that is being replaced is pruned only after its replacement has accepted.
+// 3. A neighbour that is being replaced is pruned only after its replacement is linked.
+// 4. A link is held only once both sides have agreed, so a refusal costs no direct connection.
 
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../../core/base/units.ts'
@@ -52,7 +53,7 @@ type MessageInput = Extract<TopologyInput, { kind: 'message' }>
 type Graft = Extract<TopologyMessage, { kind: 'graft' }>
 /** What happens to a peer that loses its slot. */
 type Penalty =
-  /** We wait before we try it again, but it may ask us at any time. */
+  /** We wait before we try it again. It may ask us at any time, unless it failed to connect. */
   | 'retryLater'
   /** For a short or a long time, we neither try it nor accept its requests. */
   | 'shortBan'
@@ -114,6 +115,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   get neighbours(): readonly string[] {
     return this.#slots.neighbours.map(({ member }) => member.peer)
+  }
+
+  /** Our neighbours, and the peers that are about to become neighbours. */
+  get occupants(): readonly string[] {
+    return [...this.#slots.occupants.keys()]
   }
 
   get wakeAtMs(): number | undefined {
@@ -191,7 +197,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     // merely failed to connect or answer, and may be tried again soon.
     for (const occupant of [...this.#slots.occupants.values()]) {
       if (this.#nowMs >= occupant.deadlineMs) {
-        this.#prune(occupant, occupant.state === 'accepted' ? 'longBan' : 'retryLater')
+        this.#prune(occupant, occupant.state === 'linked' ? 'longBan' : 'retryLater')
       }
     }
 
@@ -200,7 +206,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  /** Frees the slot of a failed link, and sends `graft` over one that has just opened. */
+  /** Frees the slot of a failed link, and makes a neighbour of a peer whose link has opened. */
   #onLinkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
     const occupant = this.#slots.occupants.get(peer)
     if (occupant === undefined) {
@@ -213,21 +219,14 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
     occupant.recordRoundTrip(roundTripMs)
 
-    if (occupant.state !== 'connecting') {
-      return
+    if (occupant.state === 'connecting') {
+      this.#markLinked(occupant)
     }
-
-    occupant.enterState('grafting', this.#nowMs)
-    this.#send(peer, {
-      kind: 'graft',
-      slot: occupant.slot,
-      isUnderconnected: this.#slots.isUnderconnected,
-    })
   }
 
   #recordConduct(peer: string, conduct: Conduct): void {
     const occupant = this.#slots.occupants.get(peer)
-    if (occupant?.state !== 'accepted') {
+    if (occupant?.state !== 'linked') {
       return
     }
 
@@ -253,7 +252,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         // If we have given up on the peer in the meantime, it must not count us as a neighbour.
         return occupant === undefined
           ? this.#send(peer, { kind: 'prune' })
-          : this.#markAccepted(occupant)
+          : this.#connect(occupant)
 
       case 'prune':
         if (occupant !== undefined) {
@@ -262,7 +261,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'requestPeers':
-        if (occupant?.state === 'accepted' && this.#slots.self.isForwarder) {
+        if (occupant?.state === 'linked' && this.#slots.self.isForwarder) {
           this.#introduceNeighbours(occupant)
         }
         return
@@ -271,7 +270,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return occupant?.recordCoordinate(message.coordinate)
 
       case 'introduce':
-        if (occupant?.state === 'accepted') {
+        if (occupant?.state === 'linked') {
           this.#candidates.recordIntroductions(occupant, message.peers)
         }
     }
@@ -283,7 +282,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    */
   #onPrune(occupant: Occupant): void {
     const hasLeftQuickly =
-      occupant.state === 'accepted' && occupant.timeInStateMs(this.#nowMs) < RETRY_MS
+      occupant.state === 'linked' && occupant.timeInStateMs(this.#nowMs) < RETRY_MS
 
     if (occupant.hasMisbehaved) {
       this.#freeSlot(occupant, 'longBan')
@@ -331,7 +330,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   #accept(occupant: Occupant): void {
     this.#send(occupant.member.peer, { kind: 'accept' })
-    this.#markAccepted(occupant)
+    this.#connect(occupant)
   }
 
   #introduceNeighbours(to: Occupant): void {
@@ -343,12 +342,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   /** Makes the peer a neighbour, and drops the one that it replaces (invariant 3). */
-  #markAccepted(occupant: Occupant): void {
-    if (occupant.state === 'accepted') {
-      return
-    }
-
-    occupant.enterState('accepted', this.#nowMs)
+  #markLinked(occupant: Occupant): void {
+    occupant.enterState('linked', this.#nowMs)
     this.#effects.push({ kind: 'neighbour', peer: occupant.member.peer, isNeighbour: true })
 
     const replaced =
@@ -401,16 +396,16 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  /** We meet random peers in the temporary group, and must stay there until all have answered. */
+  /** We meet random peers in the temporary group, and must stay there until all are linked. */
   #leaveTemporaryGroupIfDone(): void {
-    const pendingLinks = this.#slots.count(({ state }) => state !== 'accepted')
+    const pendingLinks = this.#slots.count(({ state }) => state !== 'linked')
     if (pendingLinks === 0 && !this.#candidates.awaitsRoster(this.#nowMs)) {
       this.#candidates.leaveTemporaryGroup()
     }
   }
 
   /**
-   * Each refused `graft` wastes a WebRTC connection, so a peer that has enough neighbours stops
+   * Each refused `graft` wastes an exchange of keys, so a peer that has enough neighbours stops
    * sending them after a few refusals.
    */
   get #mayGraft(): boolean {
@@ -418,15 +413,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return this.#refusals < REFUSALS_MAX || slots.isUnderconnected || slots.shape === 'complete'
   }
 
-  /** Opens a link to a candidate. Returns false if there is none yet. */
+  /** Asks a candidate. Returns false if there is none yet, or no space for its link. */
   #tryFill(vacancy: Vacancy, overlaySize: number): boolean {
+    if (this.#config.isPoolFull?.()) {
+      return false
+    }
+
     const candidate = this.#candidates.findOrRequest(vacancy, overlaySize, this.#nowMs)
     if (candidate === undefined) {
       return false
     }
 
-    const { slot, replaced } = vacancy
-    this.#occupySlot(candidate, { slot, isOpenedByUs: true, replaces: replaced?.member.peer })
+    this.#graft(candidate, vacancy)
     return true
   }
 
@@ -516,7 +514,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
     const outscoredLastTime = this.#outscored
     this.#outscored = undefined
-    if (worst === undefined) {
+    if (worst === undefined || this.#config.isPoolFull?.()) {
       return
     }
 
@@ -528,7 +526,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     if (worst === outscoredLastTime) {
-      this.#occupySlot(better, { slot: 'near', isOpenedByUs: true, replaces: worst.member.peer })
+      this.#graft(better, { slot: 'near', replaced: worst })
     } else {
       this.#outscored = worst
     }
@@ -551,23 +549,33 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   // ---- effects ----------------------------------------------------------------------------------
 
-  /** Gives the candidate a slot, and tells the host to hold a link to it. */
   #occupySlot(candidate: Candidate, purpose: LinkPurpose): Occupant {
-    const { member, introducer } = candidate
     const occupant = new Occupant(candidate, purpose, this.#nowMs)
     this.#slots.fill(occupant)
-    this.#effects.push({ kind: 'hold', peer: member.peer, introducer })
-
     return occupant
+  }
+
+  /** Reserves the slot for the candidate, and asks it to become our neighbour. */
+  #graft(candidate: Candidate, { slot, replaced }: Vacancy): void {
+    const { peer } = candidate.member
+    const { isUnderconnected } = this.#slots
+
+    this.#occupySlot(candidate, { slot, isOpenedByUs: true, replaces: replaced?.member.peer })
+    this.#effects.push({ kind: 'reach', peer, introducer: candidate.introducer })
+    this.#send(peer, { kind: 'graft', slot, isUnderconnected })
+  }
+
+  /** Has the host open the link, now that both sides have agreed (invariant 4). */
+  #connect(occupant: Occupant): void {
+    if (occupant.state === 'grafting') {
+      occupant.enterState('connecting', this.#nowMs)
+      this.#effects.push({ kind: 'hold', peer: occupant.member.peer })
+    }
   }
 
   /** Drops a peer, and tells it so. */
   #prune(occupant: Occupant, penalty: Penalty): void {
-    // A peer that is still connecting has not been sent `graft`, so there is nothing to withdraw.
-    if (occupant.state !== 'connecting') {
-      this.#send(occupant.member.peer, { kind: 'prune' })
-    }
-
+    this.#send(occupant.member.peer, { kind: 'prune' })
     this.#freeSlot(occupant, penalty)
   }
 
@@ -576,18 +584,21 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#slots.free(peer)
 
     if (penalty === 'retryLater') {
-      this.#backoff.recordFailure(peer, this.#nowMs)
+      // A peer that agrees but never connects could otherwise keep a slot by asking over and over.
+      this.#backoff.recordFailure(peer, this.#nowMs, { isAvoided: state === 'connecting' })
     } else {
       this.#backoff.avoid(peer, this.#nowMs, penalty === 'shortBan' ? RETRY_MS : AVOID_MS)
     }
 
-    if (state === 'accepted') {
+    if (state === 'linked') {
       this.#effects.push({ kind: 'neighbour', peer, isNeighbour: false })
     } else {
       this.#refusals++
     }
 
-    this.#effects.push({ kind: 'release', peer })
+    if (state !== 'grafting') {
+      this.#effects.push({ kind: 'release', peer })
+    }
   }
 
   #send(peer: string, message: TopologyMessage): void {

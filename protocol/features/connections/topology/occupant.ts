@@ -3,7 +3,7 @@
 
 import { HOUR_MS, NEVER } from '../../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'
-import { ANSWER_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'
+import { GRAFT_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import type { Conduct, OverlayMember, Role, Slot } from './types.ts'
 
 /** The weights of latency, age and delivery ratio in a neighbour's score. */
@@ -34,12 +34,12 @@ export interface LinkPurpose {
   readonly slot: Slot
   /** True if we asked for the link, and false if the peer did. */
   readonly isOpenedByUs: boolean
-  /** The peer to prune once this one has accepted. */
+  /** The peer to prune once this one is linked. */
   readonly replaces?: string | undefined
 }
 
 /** machine.ts describes the states. */
-type State = 'connecting' | 'grafting' | 'accepted'
+type State = 'grafting' | 'connecting' | 'linked'
 
 export class Occupant {
   readonly role: Role
@@ -47,7 +47,7 @@ export class Occupant {
   readonly isOpenedByUs: boolean
   readonly replaces: string | undefined
   #member: OverlayMember
-  #state: State = 'connecting'
+  #state: State = 'grafting'
   #stateSinceMs: number
   #roundTripMs: number | undefined
   #coordinate: Coordinate | undefined
@@ -84,11 +84,11 @@ export class Occupant {
 
   /** When we give up on the peer, unless it connects, answers or resumes delivering. */
   get deadlineMs(): number {
-    if (this.#state === 'accepted') {
+    if (this.#state === 'linked') {
       return this.#failingSinceMs === undefined ? NEVER : this.#failingSinceMs + FAILING_MS_MAX
     }
 
-    return this.#stateSinceMs + (this.#state === 'grafting' ? ANSWER_WAIT_MS : CONNECTING_MS_MAX)
+    return this.#stateSinceMs + (this.#state === 'grafting' ? GRAFT_WAIT_MS : CONNECTING_MS_MAX)
   }
 
   get hasMisbehaved(): boolean {
@@ -107,7 +107,7 @@ export class Occupant {
     return nowMs - this.#stateSinceMs
   }
 
-  enterState(state: 'grafting' | 'accepted', nowMs: number): void {
+  enterState(state: 'connecting' | 'linked', nowMs: number): void {
     this.#state = state
     this.#stateSinceMs = nowMs
   }

@@ -108,7 +108,7 @@ export class Slots {
 
   // ---- the peers in our slots -------------------------------------------------------------------
 
-  /** All of them, including those that have not accepted yet. */
+  /** All of them, including those that are not linked yet. */
   get occupants(): ReadonlyMap<string, Occupant> {
     return this.#occupants
   }
@@ -121,9 +121,9 @@ export class Slots {
     this.#occupants.delete(peer)
   }
 
-  /** The occupants whose links both sides have accepted. */
+  /** The occupants whose links are open. */
   get neighbours(): Occupant[] {
-    return [...this.#occupants.values()].filter(({ state }) => state === 'accepted')
+    return [...this.#occupants.values()].filter(({ state }) => state === 'linked')
   }
 
   count(matches: (occupant: Occupant) => boolean): number {

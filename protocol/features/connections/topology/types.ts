@@ -56,6 +56,8 @@ export interface TopologyConfig {
    * round-trip time that was measured when the link opened.
    */
   readonly getRoundTripMs?: (peer: string) => number | undefined
+  /** Returns true while the connection pool has no space for another link of this overlay. */
+  readonly isPoolFull?: () => boolean
 }
 
 export type TopologyInput =
@@ -102,10 +104,12 @@ export type TopologyInput =
 
 export type TopologyEffect =
   /**
-   * Hold a link to the peer, and report its state with `link` inputs. If there is an
-   * `introducer`, set up the link through that neighbour.
+   * Prepare to send messages to the peer without connecting to it. They travel through the
+   * `introducer` if there is one, and otherwise through the group that we share.
    */
-  | { readonly kind: 'hold'; readonly peer: string; readonly introducer?: string | undefined }
+  | { readonly kind: 'reach'; readonly peer: string; readonly introducer?: string | undefined }
+  /** Hold a direct link to the peer, and report its state with `link` inputs. */
+  | { readonly kind: 'hold'; readonly peer: string }
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   /** The peer has become a neighbour, or has stopped being one. */

@@ -325,6 +325,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
       case 'have':
         if (this.#tryCharge(neighbour, frame.ids.length * ID_COST, nowMs)) {
+          this.#mesh.recordHolder(from, frame.ids)
           this.#onAnnouncedIds(from, frame.ids, nowMs)
         }
         return

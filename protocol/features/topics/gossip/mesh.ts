@@ -89,7 +89,7 @@ export class Mesh {
   readonly #relayDeadlines = new Map<string, number>()
 
   /** The ids for the next heartbeat, each with the neighbours that already have the message. */
-  #unannounced: { readonly id: string; readonly holders: readonly string[] }[] = []
+  readonly #unannounced = new Map<string, Set<string>>()
   #heartbeatAtMs = NEVER
 
   /** The message that we are going to request in a probe, and when. */
@@ -327,10 +327,10 @@ export class Mesh {
       return
     }
 
-    const holders = [from]
+    const holders = new Set([from])
     for (const [to, { mode }] of this.#neighbours) {
       if (to !== from && (mode?.wantsBodies || isFlooded)) {
-        holders.push(to)
+        holders.add(to)
         this.send(to, { kind: isFlooded ? 'flood' : 'message', message })
       }
     }
@@ -341,12 +341,19 @@ export class Mesh {
     }
 
     this.#store.cache(message)
-    this.#unannounced.push({ id: message.id, holders })
+    this.#unannounced.set(message.id, holders)
 
     // If our relay missed the message, our neighbours' relays may have too. We announce it at once.
     const delayMs = isRepair ? 0 : this.#random() * this.#settings.heartbeatMs
     if (isRepair || this.#heartbeatAtMs === NEVER) {
       this.#heartbeatAtMs = nowMs + delayMs
+    }
+  }
+
+  /** A neighbour that has announced these messages need not hear of them from us. */
+  recordHolder(neighbour: string, ids: readonly string[]): void {
+    for (const id of ids) {
+      this.#unannounced.get(id)?.add(neighbour)
     }
   }
 
@@ -380,12 +387,12 @@ export class Mesh {
       return
     }
 
-    const unannounced = this.#unannounced
-    this.#unannounced = []
+    const unannounced = [...this.#unannounced]
+    this.#unannounced.clear()
     this.#heartbeatAtMs = NEVER
 
     for (const to of this.#neighbours.keys()) {
-      const ids = unannounced.filter(({ holders }) => !holders.includes(to)).map(({ id }) => id)
+      const ids = unannounced.filter(([, holders]) => !holders.has(to)).map(([id]) => id)
       this.send(to, ...idFrames('have', ids))
     }
   }

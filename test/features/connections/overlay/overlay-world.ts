@@ -36,6 +36,7 @@ export class OverlayWorld {
   /** The peers to which each machine holds a link. */
   readonly held = new Map<string, Set<string>>()
   holds = 0
+  grafts = 0
   placements = 0
   /** By default, a round trip follows from the locations that the edge reports. */
   roundTripMs = (a: OverlayMember, b: OverlayMember) => 30 + distanceKm(a.cell, b.cell) / 67
@@ -209,6 +210,7 @@ export class OverlayWorld {
   #perform(from: string, effect: TopologyEffect): void {
     const held = this.held.get(from) as Set<string>
     if (effect.kind === 'send') {
+      this.grafts += Number(effect.message.kind === 'graft')
       this.send(from, effect.peer, effect.message)
     }
 

@@ -23,12 +23,12 @@ export function subscribeIn(
   page: Page,
   edge: string,
   name: string,
-  relayOnly = false,
+  options: { readonly mesh?: boolean } = { mesh: true },
 ): Promise<void> {
   return page.evaluate(
-    async ([edge, name, relayOnly]) => {
-      const waypost = await sdk.connect(edge, { relayOnly })
-      const topic = await sdk.openTopic<string>(waypost, name).ready
+    async ([edge, name, options]) => {
+      const waypost = await sdk.connect(edge)
+      const topic = await sdk.openTopic<string>(waypost, name, options).ready
       const report = () =>
         waypost.status().report as { connections?: { overlays: { neighbours: number }[] } }
       globalThis.subscriber = {
@@ -43,7 +43,7 @@ export function subscribeIn(
         subscriber.received.push({ text, via, lateMs: Date.now() - sentAt.getTime() }),
       )
     },
-    [edge, name, relayOnly] as const,
+    [edge, name, options] as const,
   )
 }
 

@@ -15,7 +15,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('keeps delivering over links while the edge is down, and a subscriber without links catches up afterwards', async () => {
+it('keeps delivering over links while the edge is down, and a subscriber without the mesh catches up afterwards', async () => {
   const first = await browser.page()
   const pages = [first]
   while (pages.length < 4) {
@@ -27,7 +27,7 @@ it('keeps delivering over links while the edge is down, and a subscriber without
     await subscribeIn(page, edge.url, 'talk')
   }
 
-  await subscribeIn(hidden, edge.url, 'talk', true)
+  await subscribeIn(hidden, edge.url, 'talk', {})
 
   for (const page of pages) {
     await hasNeighbours(page, 3)

@@ -122,6 +122,15 @@ it('sends the full message to neighbours that requested full messages, and only 
   expect(sent()).toEqual(['message b', 'have a', 'have c'])
 })
 
+it('does not announce a message to a neighbour that has announced it first', () => {
+  const { receive, wait, next, sent } = subscriber()
+  const frame = next()
+  receive(RELAY, frame)
+  receive('a', { kind: 'have', ids: [frame.message.id] })
+  wait(1_000)
+  expect(sent()).toEqual(['message b', 'have c'])
+})
+
 it('drops a forged message, penalizes the neighbour that sent it, and still delivers the genuine message', () => {
   const { certificate, receive, of, sent } = subscriber()
   receive('a', {

@@ -94,6 +94,8 @@ export class SimPeer implements RelayClient {
   readonly #world: PeerWorld
   readonly #gossipAlarm: WheelAlarm
   readonly #topologyAlarm: WheelAlarm
+  /** The peers that we can reach through a neighbour. */
+  readonly #introduced = new Set<SimPeer>()
   #certificate: Certificate | undefined
   #lastTimeMs = 0
   #previousId: string | undefined
@@ -320,13 +322,18 @@ export class SimPeer implements RelayClient {
     const { peer } = effect
     const other = world.peers.get(peer) as SimPeer
     const wayMs = oneWayMs(this.place, other.place)
+    const canSignal = world.relays.isUp || this.#introduced.has(other)
 
     switch (effect.kind) {
+      case 'reach':
+        if (effect.introducer !== undefined) {
+          this.#introduced.add(other)
+          other.#introduced.add(this)
+        }
+        return
+
       case 'hold': {
-        const isUp =
-          !other.hasLeft &&
-          world.canLink(this, other) &&
-          (world.relays.isUp || effect.introducer !== undefined)
+        const isUp = !other.hasLeft && world.canLink(this, other) && canSignal
         const link = {
           kind: 'link',
           peer,
@@ -334,19 +341,18 @@ export class SimPeer implements RelayClient {
           roundTripMs: 2 * wayMs,
         } as const
 
-        // A peer that accepts a neighbour request (a graft) already has the link. Opening a new
-        // link takes five round trips.
-        if (this.topology.neighbours.includes(peer)) {
-          return
-        }
-
-        world.upkeep.links++
+        // Both ends hold the link, and opening it takes five round trips.
+        world.upkeep.links += Number(this.number < other.number)
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
           this.dispatchTopology(link),
         )
       }
 
       case 'send': {
+        if (!canSignal && !this.neighbours.has(peer)) {
+          return
+        }
+
         const input = {
           kind: 'message',
           peer: this.name,
