@@ -42,7 +42,7 @@ const LONGER = [
   'project/{removed-device.sim,cli,vars,worker-bundle}',
   'server/large-log',
   'streams/schedules',
-  'topics/{losses.sim,topics.sim,unreliable-traffic}',
+  'topics/{losses.sim,mesh.sim,topics.sim,unreliable-traffic}',
   'users/verification.sim',
 
   // Rooms and links.

@@ -343,7 +343,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #sendTopologyMessage(endpointKey: string, message: TopologyMessage): void {
     const frame = { kind: 'topology', overlay: this.#id, message } as const
     void this.#traffic.sendNow(parseEndpointKey(endpointKey), frame, { waitsForKeys: true })
-    this.#pool.closeLaterIfRelayed(endpointKey)
+    this.#pool.closeLaterUnlessHeld(endpointKey)
   }
 
   // ---- our neighbours ---------------------------------------------------------------------------

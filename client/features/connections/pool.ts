@@ -43,7 +43,7 @@ export class Pool {
   readonly #machine: ConnectionManager
   readonly #runner: MachineRunner<ManagerInput, ManagerEffect>
   readonly #holders = new Map<string, HolderState>()
-  /** The deadlines of `closeLaterIfRelayed`, by endpoint key. */
+  /** The deadlines of `closeLaterUnlessHeld`, by endpoint key. */
   readonly #closeAlarms = new Map<string, Alarm>()
   #lastHolderId = 0
 
@@ -144,21 +144,19 @@ export class Pool {
   }
 
   /**
-   * Overlays ask a peer over a relayed link before they hold it. The manager does not know such a
-   * link, so this ends it if nothing has come of the request. Another call starts the wait anew.
+   * Ends a link once an overlay's request or refusal has had time to arrive, unless either end then
+   * needs it. The manager would not, if the link is only relayed. Another call restarts the wait.
    */
-  closeLaterIfRelayed(endpointKey: string): void {
+  closeLaterUnlessHeld(endpointKey: string): void {
     if (this.#host.signal.aborted) {
       return
     }
 
     const close = () => {
-      const links = getLinks(this.#host)
-      const link = links.find(parseEndpointKey(endpointKey))
       this.#closeAlarms.delete(endpointKey)
 
-      if (link !== undefined && !link.hasOrAwaitsDirect && !this.isHeld(endpointKey)) {
-        links.close(link.endpoint)
+      if (!this.#machine.isHeldByEitherEnd(endpointKey)) {
+        getLinks(this.#host).close(parseEndpointKey(endpointKey))
       }
     }
 

@@ -91,7 +91,7 @@ export const NUMBERS = {
   serverLinksMax: 50,
   /** Timeout for opening a link. The default is a little longer than one WebRTC attempt. */
   connectTimeoutMs: 18_000,
-  /** A link that neither side holds or uses is closed after this time. */
+  /** A link that neither side holds or uses is closed after this time at the latest. */
   idleMs: 60_000,
 
   // ---- detecting dead links ---------------------------------------------------------------------

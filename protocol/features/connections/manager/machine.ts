@@ -123,6 +123,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return this.#links.get(peer)?.isHeld ?? false
   }
 
+  isHeldByEitherEnd(peer: string): boolean {
+    return this.isHeld(peer) || this.#links.get(peer)?.isHeldByPeer === true
+  }
+
   /**
    * The client closes a link once it shares no room with the peer and has stopped using it. This
    * returns true for the links that it must leave to the pool instead.
@@ -133,9 +137,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       return false
     }
 
-    const isHeldByEitherEnd = link.isHeld || link.isHeldByPeer
     const awaitsIdleTimeout = !link.isUsed
-    return isHeldByEitherEnd || awaitsIdleTimeout
+    return this.isHeldByEitherEnd(peer) || awaitsIdleTimeout
   }
 
   receive(input: ManagerInput, nowMs: number): readonly ManagerEffect[] {

@@ -19,6 +19,12 @@ import type { OverlayMember, Slot, TopologyEffect } from './types.ts'
 /** A candidate is clearly better than a neighbour if its score is higher by this fraction. */
 const REPLACEMENT_MARGIN = 0.2
 
+/**
+ * How long we stay away from a temporary group that was empty twice in a row. That is normal in a
+ * large topic of which few subscribers are in the mesh.
+ */
+const EMPTY_GROUP_PAUSE_ROUNDS = 20
+
 /** The slot to fill. */
 export interface Vacancy {
   readonly slot: Slot
@@ -37,7 +43,9 @@ export class Candidates {
   #rosterDeadlineMs: number | undefined
   /** Undefined until its roster has arrived. */
   #temporaryGroup: Group | undefined
-  #hasJoinedThisRound = false
+  /** How many rounds must begin before we may join the temporary group again. */
+  #roundsUntilJoin = 0
+  #wasTemporaryGroupEmpty = false
   #isEdgeOffline = false
   #mayRequestIntroductionsAtMs = 0
   readonly #peersByIntroducer = new WeakMap<Occupant, readonly string[]>()
@@ -72,8 +80,8 @@ export class Candidates {
    * Called before each round. We join the temporary group at most once per round, because each
    * join costs a request to the edge.
    */
-  allowNextJoin(): void {
-    this.#hasJoinedThisRound = false
+  countRound(): void {
+    this.#roundsUntilJoin = Math.max(0, this.#roundsUntilJoin - 1)
   }
 
   /** True if we have asked to join the temporary group, and its roster may still arrive. */
@@ -109,6 +117,12 @@ export class Candidates {
 
   leaveTemporaryGroup(): void {
     if (this.#rosterDeadlineMs !== undefined) {
+      const isEmpty = this.#temporaryGroup?.members.length === 0
+      if (isEmpty && this.#wasTemporaryGroupEmpty) {
+        this.#roundsUntilJoin = EMPTY_GROUP_PAUSE_ROUNDS
+      }
+
+      this.#wasTemporaryGroupEmpty = isEmpty
       this.#rosterDeadlineMs = undefined
       this.#temporaryGroup = undefined
       this.#emit({ kind: 'leaveTemporaryGroup' })
@@ -125,13 +139,13 @@ export class Candidates {
   #joinTemporaryGroupIfUseful(overlaySize: number, nowMs: number): void {
     const { shape, home } = this.#slots
     const isEveryoneInHomeGroup = shape === 'complete' || home.members.length >= overlaySize
-    const mayJoin = this.#rosterDeadlineMs === undefined && !this.#hasJoinedThisRound
+    const mayJoin = this.#rosterDeadlineMs === undefined && this.#roundsUntilJoin === 0
     if (isEveryoneInHomeGroup || !mayJoin) {
       return
     }
 
     this.#rosterDeadlineMs = nowMs + ANSWER_WAIT_MS
-    this.#hasJoinedThisRound = true
+    this.#roundsUntilJoin = 1
     this.#emit({ kind: 'joinTemporaryGroup' })
   }
 

@@ -449,7 +449,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #runRound(nowMs: number): void {
     const { isEdgeOffline } = this.#candidates
     this.#refusals = 0
-    this.#candidates.allowNextJoin()
+    this.#candidates.countRound()
     this.#nextRoundAtMs = nowMs + ROUND_MS
 
     for (const neighbour of this.#slots.neighbours) {
@@ -498,11 +498,15 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
+  /**
+   * A peer that has to prune also frees one slot. Otherwise all peers would end up full, and those
+   * that they have dropped would be refused in every round.
+   */
   #pruneSurplus(nowMs: number): void {
     let surplus = findSurplus(this.#slots, nowMs)
     while (surplus !== undefined) {
       this.#prune(surplus, 'retryLater')
-      surplus = findSurplus(this.#slots, nowMs)
+      surplus = findSurplus(this.#slots, nowMs, { keepsSlotFree: true })
     }
   }
 

@@ -153,9 +153,11 @@ export class Slots {
 
 /** Returns true if we should open another link of this kind. */
 export function wantsLink(slots: Slots, slot: Slot): boolean {
-  // In a complete mesh, we fill only random slots.
+  // In a complete mesh, we fill only random slots. An overlay keeps this shape for a while after it
+  // has outgrown it, and we would soon have to drop any further links.
   if (slots.shape === 'complete') {
-    return slot === 'random' && hasSpace(slots, { isForwarder: true })
+    const isBelowMax = slots.occupants.size < COMPLETE_DEGREE_MAX
+    return slot === 'random' && isBelowMax && hasSpace(slots, { isForwarder: true })
   }
 
   // Attackers could fill all our slots by connecting first. So we always open a few random links
@@ -183,10 +185,20 @@ function wantsRegularLink(slots: Slots, slot: 'near' | 'random'): boolean {
     return false
   }
 
+  // Others choose the kind of the links that they open. If we insisted on our own mix, we would
+  // exceed the maximum and drop a neighbour, which would then do the same to another peer. Only a
+  // first near link may exceed the target, because without one there is nothing to optimise.
+  const { regularTarget, regularMax } = slots.limits
+  const sameKindCount = slots.count((other) => other.slot === slot && other.member.isForwarder)
+  const isFirstNearLink = slot === 'near' && sameKindCount === 0
+  if (slots.count(isRegularLink) >= (isFirstNearLink ? regularMax : regularTarget)) {
+    return false
+  }
+
   // The target is split between near and random links. Random ones get the odd slot.
-  const half = slots.limits.regularTarget / 2
+  const half = regularTarget / 2
   const target = slot === 'near' ? Math.floor(half) : Math.ceil(half)
-  return slots.count((other) => other.slot === slot && other.member.isForwarder) < target
+  return sameKindCount < target
 }
 
 /**
@@ -231,9 +243,14 @@ export function shouldAccept(
 
 /**
  * Returns a neighbour to drop if there are too many. A surplus can arise after a change of shape or
- * role, or after we have accepted peers that had too few links.
+ * role, or after we have accepted peers that had too few links. With `keepsSlotFree`, it also
+ * returns one if we could accept no further regular link.
  */
-export function findSurplus(slots: Slots, nowMs: number): Occupant | undefined {
+export function findSurplus(
+  slots: Slots,
+  nowMs: number,
+  { keepsSlotFree = false } = {},
+): Occupant | undefined {
   if (slots.shape === 'complete') {
     return undefined
   }
@@ -246,10 +263,11 @@ export function findSurplus(slots: Slots, nowMs: number): Occupant | undefined {
     return findLeastUseful(unsuitable, nowMs)
   }
 
+  const freeSlots = keepsSlotFree && limits.regularMax > limits.regularTarget ? 1 : 0
   const quotas = [
     { counted: neighbours, max: limits.totalMax },
     { counted: neighbours.filter(({ member }) => member.isForwarder), max: limits.forwardersMax },
-    { counted: neighbours.filter(isRegularLink), max: limits.regularMax },
+    { counted: neighbours.filter(isRegularLink), max: limits.regularMax - freeSlots },
   ]
 
   const exceeded = quotas.find(({ counted, max }) => counted.length > max)
@@ -369,6 +387,8 @@ function perNetworkLimit(providerCount: number, { degreeHigh }: ConnectionSettin
 /** The sizes at which a growing overlay changes its shape. */
 const REGULAR_SIZE_MIN = 10
 const LARGE_SIZE_MIN = 100
+/** The number of other peers in the largest complete overlay. */
+const COMPLETE_DEGREE_MAX = REGULAR_SIZE_MIN - 2
 /**
  * A shrinking overlay returns to its previous shape when its size falls to this fraction of the
  * threshold.

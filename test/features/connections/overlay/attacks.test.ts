@@ -134,6 +134,20 @@ describe('an overlay under an eclipse attack', () => {
     ])
   })
 
+  it('does not let a peer keep a slot by asking again and again without ever connecting', () => {
+    const world = new OverlayWorld()
+    const [victim = ''] = world.add(1)
+    const [peer = ''] = world.add(1, undefined, true)
+    const member = world.members.get(peer)
+    world.remove(peer) // From now on, its links fail.
+
+    world.run(10 * MINUTE_MS, () =>
+      world.dispatch(victim, { kind: 'message', peer, message: GRAFT, member }),
+    )
+
+    expect(world.holds).toBe(6)
+  })
+
   it('refuses a peer that is in no group and that no neighbour has introduced', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(2)

@@ -37,6 +37,7 @@ export class OverlayWorld {
   readonly held = new Map<string, Set<string>>()
   holds = 0
   grafts = 0
+  visits = 0
   placements = 0
   /** By default, a round trip follows from the locations that the edge reports. */
   roundTripMs = (a: OverlayMember, b: OverlayMember) => 30 + distanceKm(a.cell, b.cell) / 67
@@ -223,6 +224,7 @@ export class OverlayWorld {
     }
 
     if (effect.kind === 'joinTemporaryGroup') {
+      this.visits++
       this.dispatch(from, {
         kind: 'group',
         group: 'temporary',

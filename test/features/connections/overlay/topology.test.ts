@@ -1,6 +1,7 @@
 // The overlay shapes that topology machines form together, and how they maintain them.
 
 import { describe, expect, it } from 'vitest'
+import { GRAFT_WAIT_MS } from '../../../../protocol/features/connections/limits.ts'
 import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { computeScore } from '../../../../protocol/features/connections/topology/occupant.ts'
 import {
@@ -145,12 +146,38 @@ describe('topology maintenance', () => {
     }
 
     world.announce()
+    world.run(GRAFT_WAIT_MS) // Some have asked a peer that was about to leave too.
 
     for (const peer of peers.slice(0, 45)) {
       expect(world.machine(peer).neighbours.length).toBeGreaterThanOrEqual(DEFAULTS.degreeLow)
     }
 
     expect(world.reach()).toBe(1)
+  })
+
+  it('stops asking and connecting once thirty peers that joined one by one have settled', () => {
+    const world = new OverlayWorld()
+    for (let count = 0; count < 30; count++) {
+      world.add(1, () => ({ network: 1, cell: CELLS[0] }))
+      world.announce()
+      world.run(1_000)
+    }
+
+    world.run(3 * MINUTE_MS)
+    const { holds, grafts } = world
+    world.run(45 * MINUTE_MS)
+
+    expect([world.holds, world.grafts, world.reach()]).toEqual([holds, grafts, 1])
+  })
+
+  it('rarely visits its second group if that is empty', () => {
+    const world = new OverlayWorld()
+    const [peer = ''] = world.add(1)
+    world.dispatch(peer, { kind: 'group', group: 'home', members: [...world.members.values()] })
+    world.dispatch(peer, { kind: 'size', size: 1_000 })
+    world.run(HOUR_MS)
+
+    expect(world.visits).toBe(7)
   })
 
   it('opens few new links once the mesh has settled, until the old random links are due for rotation', () => {
