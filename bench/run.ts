@@ -21,6 +21,7 @@ import { scaling } from './scaling.ts'
 import { serveMemory } from './serve-memory.ts'
 import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
+import { topicSubscribers } from './subscribers.ts'
 import { topicFanOut } from './topics.ts'
 import { slowUplink } from './uplink.ts'
 
@@ -47,6 +48,7 @@ const ALL: readonly Benchmark[] = [
   attachment,
   streamRelay,
   streamDirect,
+  topicSubscribers,
   mail,
   joinNewRoom,
   joinNewVisitor,

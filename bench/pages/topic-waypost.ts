@@ -1,0 +1,16 @@
+// Subscribes to a topic. With `?mesh`, it joins the mesh of another topic instead.
+
+import { openTopic } from '../../client/features/topics/index.ts'
+import { createClient } from '../../client/index.ts'
+import { run } from './topic.ts'
+
+run(async (onMessage) => {
+  const waypost = createClient({ edge: '/edge' })
+  const topic = new URLSearchParams(location.search).has('mesh')
+    ? openTopic<string>(waypost, 'scores', { mesh: true })
+    : openTopic<string>(waypost, 'news')
+  topic.on('message', onMessage)
+
+  await topic.ready
+  return (text) => topic.send(text)
+})
