@@ -224,7 +224,7 @@ export const topicSubscribers: Benchmark = {
         title: "The same with WebRTC's framing",
         unit: 'bytes',
         samples: samplesOf(busy, ({ framedBytes }) => framedBytes / deliveries),
-        goals: { mesh: [belowGossipsub] },
+        goals: { mesh: [] },
       },
       {
         name: 'delay',

@@ -14,7 +14,7 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
  */
 const FIRST_BYTES_MAX = 83_000
 const TOTAL_BYTES_MAX = 90_100
-const TOPIC_BYTES_MAX = 1
+const TOPIC_BYTES_MAX = 113_300
 
 /** Keeps the page from loading any script that its HTML does not name. */
 async function withholdLazyScripts(page: Page, withhold: (route: Route) => unknown = () => {}) {

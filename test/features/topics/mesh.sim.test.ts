@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import type { TopicOptions } from '../../../client/features/topics/index.ts'
 import { createdPeerConnections, openPeerConnections } from '../../sim/clients/platform/webrtc.ts'
-import { MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
+import { MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
 import type { Report } from '../../support/clients/report.ts'
 
 async function subscribe(team: Team, userId: string, options?: TopicOptions<string>) {
@@ -50,7 +50,7 @@ it('refuses the options that need a mesh, and a handle that disagrees about it',
 
 it('settles at no more than eight connections for each subscriber, and then opens none', async () => {
   const team = await startTeam()
-  const tabs = []
+  const tabs: Tab[] = []
   for (let count = 0; count < 14; count++) {
     tabs.push((await subscribe(team, `user${count}`, { mesh: true })).tab)
     await team.advance(SECOND / 2)
