@@ -186,19 +186,17 @@ function wantsRegularLink(slots: Slots, slot: 'near' | 'random'): boolean {
   }
 
   // Others choose the kind of the links that they open. If we insisted on our own mix, we would
-  // exceed the maximum and drop a neighbour, which would then do the same to another peer. Only a
-  // first near link may exceed the target, because without one there is nothing to optimise.
-  const { regularTarget, regularMax } = slots.limits
-  const sameKindCount = slots.count((other) => other.slot === slot && other.member.isForwarder)
-  const isFirstNearLink = slot === 'near' && sameKindCount === 0
-  if (slots.count(isRegularLink) >= (isFirstNearLink ? regularMax : regularTarget)) {
+  // exceed the maximum and drop a neighbour, which would then do the same to another peer. Even a
+  // very low target leaves space for one near link.
+  const { regularTarget } = slots.limits
+  if (slots.count(isRegularLink) >= Math.max(regularTarget, OWN_RANDOM_LINKS + 1)) {
     return false
   }
 
   // The target is split between near and random links. Random ones get the odd slot.
   const half = regularTarget / 2
   const target = slot === 'near' ? Math.floor(half) : Math.ceil(half)
-  return sameKindCount < target
+  return slots.count((other) => other.slot === slot && other.member.isForwarder) < target
 }
 
 /**

@@ -29,6 +29,7 @@ async function publisherOf() {
   const clock = { edgeMs: START_TIME_MS }
   const published: Extract<GossipInput, { kind: 'publish' }>[] = []
   const publisher = new Publisher({
+    hasMesh: true,
     name: TOPIC.name,
     codec,
     closed: closing.signal,
