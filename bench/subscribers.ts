@@ -27,7 +27,7 @@ const CONTESTANTS = [WAYPOST, 'mesh', 'gossipsub', 'partyserver'] as const
 
 /** A mesh reviews its links once a minute, and needs two or three reviews after a rush of joins. */
 const PLANS = {
-  full: { size: 30, settleMs: 150_000, idleMs: 20_000 },
+  full: { size: 30, settleMs: 180_000, idleMs: 20_000 },
   quick: { size: 14, settleMs: 5_000, idleMs: 2_000 },
 }
 
