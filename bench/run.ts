@@ -22,6 +22,7 @@ import { scaling } from './scaling.ts'
 import { serveMemory } from './serve-memory.ts'
 import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
+import { topicSubscribers } from './subscribers.ts'
 import { topicFanOut } from './topics.ts'
 import { slowUplink } from './uplink.ts'
 
@@ -48,6 +49,7 @@ const ALL: readonly Benchmark[] = [
   attachment,
   streamRelay,
   streamDirect,
+  topicSubscribers,
   mail,
   mailInBrowsers,
   joinNewRoom,

@@ -108,7 +108,7 @@ export class Slots {
 
   // ---- the peers in our slots -------------------------------------------------------------------
 
-  /** All of them, including those that have not accepted yet. */
+  /** All of them, including those that are not linked yet. */
   get occupants(): ReadonlyMap<string, Occupant> {
     return this.#occupants
   }
@@ -121,9 +121,9 @@ export class Slots {
     this.#occupants.delete(peer)
   }
 
-  /** The occupants whose links both sides have accepted. */
+  /** The occupants whose links are open. */
   get neighbours(): Occupant[] {
-    return [...this.#occupants.values()].filter(({ state }) => state === 'accepted')
+    return [...this.#occupants.values()].filter(({ state }) => state === 'linked')
   }
 
   count(matches: (occupant: Occupant) => boolean): number {
@@ -153,9 +153,11 @@ export class Slots {
 
 /** Returns true if we should open another link of this kind. */
 export function wantsLink(slots: Slots, slot: Slot): boolean {
-  // In a complete mesh, we fill only random slots.
+  // In a complete mesh, we fill only random slots. An overlay keeps this shape for a while after it
+  // has outgrown it, and we would soon have to drop any further links.
   if (slots.shape === 'complete') {
-    return slot === 'random' && hasSpace(slots, { isForwarder: true })
+    const isBelowMax = slots.occupants.size < COMPLETE_DEGREE_MAX
+    return slot === 'random' && isBelowMax && hasSpace(slots, { isForwarder: true })
   }
 
   // Attackers could fill all our slots by connecting first. So we always open a few random links
@@ -183,8 +185,16 @@ function wantsRegularLink(slots: Slots, slot: 'near' | 'random'): boolean {
     return false
   }
 
+  // Others choose the kind of the links that they open. If we insisted on our own mix, we would
+  // exceed the maximum and drop a neighbour, which would then do the same to another peer. Even a
+  // very low target leaves space for one near link.
+  const { regularTarget } = slots.limits
+  if (slots.count(isRegularLink) >= Math.max(regularTarget, OWN_RANDOM_LINKS + 1)) {
+    return false
+  }
+
   // The target is split between near and random links. Random ones get the odd slot.
-  const half = slots.limits.regularTarget / 2
+  const half = regularTarget / 2
   const target = slot === 'near' ? Math.floor(half) : Math.ceil(half)
   return slots.count((other) => other.slot === slot && other.member.isForwarder) < target
 }
@@ -231,9 +241,14 @@ export function shouldAccept(
 
 /**
  * Returns a neighbour to drop if there are too many. A surplus can arise after a change of shape or
- * role, or after we have accepted peers that had too few links.
+ * role, or after we have accepted peers that had too few links. With `keepsSlotFree`, it also
+ * returns one if we could accept no further regular link.
  */
-export function findSurplus(slots: Slots, nowMs: number): Occupant | undefined {
+export function findSurplus(
+  slots: Slots,
+  nowMs: number,
+  { keepsSlotFree = false } = {},
+): Occupant | undefined {
   if (slots.shape === 'complete') {
     return undefined
   }
@@ -246,10 +261,11 @@ export function findSurplus(slots: Slots, nowMs: number): Occupant | undefined {
     return findLeastUseful(unsuitable, nowMs)
   }
 
+  const freeSlots = keepsSlotFree && limits.regularMax > limits.regularTarget ? 1 : 0
   const quotas = [
     { counted: neighbours, max: limits.totalMax },
     { counted: neighbours.filter(({ member }) => member.isForwarder), max: limits.forwardersMax },
-    { counted: neighbours.filter(isRegularLink), max: limits.regularMax },
+    { counted: neighbours.filter(isRegularLink), max: limits.regularMax - freeSlots },
   ]
 
   const exceeded = quotas.find(({ counted, max }) => counted.length > max)
@@ -369,6 +385,8 @@ function perNetworkLimit(providerCount: number, { degreeHigh }: ConnectionSettin
 /** The sizes at which a growing overlay changes its shape. */
 const REGULAR_SIZE_MIN = 10
 const LARGE_SIZE_MIN = 100
+/** The number of other peers in the largest complete overlay. */
+const COMPLETE_DEGREE_MAX = REGULAR_SIZE_MIN - 2
 /**
  * A shrinking overlay returns to its previous shape when its size falls to this fraction of the
  * threshold.
