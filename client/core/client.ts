@@ -115,7 +115,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
         this.#dispatchToAllRooms('networkChanged')
         this.links.networkChanged()
       }),
-      watchPageHide(() => this.#dispatchToAllRooms('pageHidden')),
+      watchPageHide(() => {
+        this.monitor?.beforeLeaving()
+        this.#dispatchToAllRooms('pageHidden')
+      }),
       watchFreeze(() => this.#dispatchToAllRooms('pageFrozen')),
     ]
 

@@ -26,7 +26,7 @@ export {
 
 // Reports to the edge, which work without a host.
 export { type ReportSource, createReportSource } from './host/report-source.ts'
-export type { RoomLink } from './host/link-measurements.ts'
+export type { RoomLink, RoomLinks } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
 export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage } from './host/early-storage.ts'

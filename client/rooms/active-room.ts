@@ -19,6 +19,7 @@ import { setDeadline } from '../core/base/deadline.ts'
 import { type FailureDisplay, loadCode } from '../core/base/lazy-code.ts'
 import type { RoomStatus } from '../core/base/status-report.ts'
 import { errorForEndReason } from '../core/edge/socket-error.ts'
+import type { Monitor } from '../core/extensions.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
 import type { ClientServices } from './client-services.ts'
 import type { PasswordFilter } from './password-filter.ts'
@@ -32,6 +33,7 @@ export interface ActiveRoomOwner extends ClientServices {
     markLeaving(room: ActiveRoom, delivered: Promise<void>): void
     markEnded(room: ActiveRoom): void
   }
+  readonly monitor?: Monitor | undefined
   readonly streams:
     | {
         onDeparted(member: KnownMember, room: string): void
@@ -256,6 +258,7 @@ export class ActiveRoom {
       await withDeadline(Promise.all([sending, this.#closeStreams()]), CLOSE_TIMEOUT_MS, () => {})
     }
 
+    this.#owner.monitor?.beforeLeaving(this.connection)
     this.connection.dispatch({ kind: 'leave' })
   }
 
@@ -349,6 +352,7 @@ export class ActiveRoom {
       }
     }
 
+    this.#owner.monitor?.roomEntered(this.name)
     this.#setState('online')
     this.#entering.resolve()
   }

@@ -180,7 +180,10 @@ function describeLink(peer: string, link: TopologyLink): string {
 }
 
 function describeBanStatus({ seenAtMs, blacklisted }: PeerInfo): string {
-  const seen = seenAtMs === null ? '' : `Last seen at ${clock(seenAtMs)}. `
+  const seen =
+    seenAtMs === null
+      ? ''
+      : `Last seen at ${clock(seenAtMs)}. Its traffic is as of its last report. `
   if (blacklisted === null) {
     return `${seen}Not banned.`
   }

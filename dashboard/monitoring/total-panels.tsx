@@ -71,6 +71,7 @@ export function StatusPanel({ health, everyMs }: StatusProps) {
   return (
     <Panel id="status" title="Status" class="status-panel" beside={summary}>
       {value && <Tiles {...value} />}
+      {value && <p class="empty">{describeEstimates(value)}</p>}
     </Panel>
   )
 }
@@ -86,6 +87,13 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
 
   const age = duration(Date.now() - loadedAtMs)
   return `No update for ${age}. This data is from ${clock(loadedAtMs)}. ${failure.message}`
+}
+
+function describeEstimates({ quietReportMs, incomplete }: NetworkHealth): string {
+  const estimates = `Traffic, delivery, latency and decisions are estimates, because a quiet peer reports only every ${duration(quietReportMs)} and when it leaves.`
+  const dropped = 'Some reports were dropped, because an address has used up its daily allowance.'
+
+  return incomplete ? `${estimates} ${dropped}` : estimates
 }
 
 function Tiles(health: NetworkHealth) {
@@ -203,7 +211,7 @@ export function NetworkHistoryPanel({ history, traffic }: NetworkHealth) {
   const note =
     history.length === 0
       ? 'No history yet. It is recorded while the network has peers.'
-      : 'One point per minute. The last point is incomplete.'
+      : 'One estimate per minute. Traffic appears when it is reported, and the last point is incomplete.'
 
   // The current minute has only a part of its traffic, so these charts are headed by the same
   // totals as the Status panel shows.

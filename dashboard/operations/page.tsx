@@ -67,6 +67,10 @@ function Metrics({ range, isActive }: { range: string; isActive: boolean }) {
         {!value && !failure && 'Loading…'}
         {loadedAtMs && `The last ${range}, as of ${clock(loadedAtMs)}`}
       </p>
+      <p class="empty">
+        Failures, refusals and sockets are counted. Requests, clients and all rates are estimates,
+        because sparse requests are sampled and quiet clients report late.
+      </p>
       <Problem id="operations-problem">
         {failure && `${failure.message} `}
         {isUnauthorized(failure) && <a href="#admin">Go to Administration</a>}
@@ -216,7 +220,7 @@ function DeploymentHistoryPanel({ points, stepMs }: DeploymentView) {
   const describeTotal = (kind: 'requests' | 'refused' | 'joins') =>
     `${count(points.reduce((sum, point) => sum + point[kind], 0))} in total`
   const headlines = {
-    [REQUESTS_TITLE]: describeTotal('requests'),
+    [REQUESTS_TITLE]: `about ${describeTotal('requests')}`,
     [REFUSALS_TITLE]: describeTotal('refused'),
     [SOCKETS_TITLE]: describeTotal('joins'),
     [CLIENTS_TITLE]: `${count(points.at(-1)?.clients ?? 0)} now`,
@@ -287,7 +291,7 @@ function RegionPanel({ regions }: DeploymentView) {
         rows={regions}
         columns={[
           { heading: 'Region', cell: ({ region }) => regionWithCode(region) },
-          { heading: 'Requests', cell: ({ requests }) => count(requests) },
+          { heading: 'Requests (estimated)', cell: ({ requests }) => count(requests) },
           { heading: 'Error rate', cell: ({ errors }) => percent(errors) },
           { heading: 'Edge latency (p95)', cell: ({ edgeRttMs }) => latency(edgeRttMs) },
           { heading: 'Availability', cell: ({ availability }) => percent(availability) },

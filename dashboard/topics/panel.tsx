@@ -41,7 +41,10 @@ function TopicTable({ topics, atMs }: TopicList) {
       ),
     },
     { heading: 'Subscribers', cell: ({ size }) => count(size) },
-    { heading: 'Messages/s', cell: ({ messagesPerSecond }) => rounded(messagesPerSecond) },
+    {
+      heading: 'Messages/s (estimated)',
+      cell: ({ messagesPerSecond }) => rounded(messagesPerSecond),
+    },
     { heading: 'Topology', cell: describeRelays },
     { heading: 'Last report', cell: ({ reportedAtMs }) => `${duration(atMs - reportedAtMs)} ago` },
   ]

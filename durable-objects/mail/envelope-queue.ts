@@ -7,6 +7,7 @@ import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
+import { isLiveView } from '../../protocol/core/edge/report-period.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
@@ -16,6 +17,7 @@ import { encodeMail, type HelloFrame, tryDecodeMail } from '../../protocol/mail/
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
+import { isReportDue, type MailboxTotals } from '../../protocol/mail/mailbox/monitor.ts'
 import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/put-limits.ts'
 import type {
   Amount,
@@ -98,6 +100,8 @@ export class EnvelopeQueue {
   #storeFailures = 0
   /** The machine's count of stored and deleted envelopes at our last report of the metrics. */
   #reportedChanges = 0
+  /** The totals at that report, or else when the machine was loaded. */
+  #reportedTotals: MailboxTotals = { waiting: 0, acknowledged: 0 }
 
   readonly #sockets: LeasedSockets<OwnerState>
 
@@ -195,8 +199,11 @@ export class EnvelopeQueue {
     return this.#loadMachine().stats(Date.now())
   }
 
+  /** Call this only for a report. */
   gauges(): Metrics {
-    return this.#loadMachine().gauges(Date.now())
+    const machine = this.#loadMachine()
+    this.#reportedTotals = machine.totals(Date.now())
+    return machine.gauges(Date.now())
   }
 
   // ---- the alarm --------------------------------------------------------------------------------
@@ -228,6 +235,7 @@ export class EnvelopeQueue {
     const config = mailboxConfig(fixedLimits(MAILBOX_LIMITS, env))
     const machine = new MailboxMachine(store, config, randomIncarnation())
     this.#machine = machine
+    this.#reportedTotals = machine.totals(Date.now())
 
     for (const { state } of sockets.all.values()) {
       this.#run(machine, { kind: 'ownerRestored', state })
@@ -275,8 +283,7 @@ export class EnvelopeQueue {
     this.sendToOwner(frames)
     alarm.noLaterThan(machine.wakeAtMs)
 
-    // A connected owner will acknowledge the envelope shortly, so we wait and then report both
-    // changes to the metrics service at once.
+    // A connected owner will acknowledge the envelope shortly, so we wait for that.
     const mayHaveDelivered = input.kind === 'put' || input.kind === 'ownerConnected'
     const awaitsAck = mayHaveDelivered && this.hasOwner
     if (!awaitsAck) {
@@ -295,14 +302,19 @@ export class EnvelopeQueue {
     }
   }
 
-  /** Schedules a report of the metrics, if an envelope was stored or deleted since the last. */
-  #reportChanges({ changes }: MailboxMachine): void {
-    if (changes !== this.#reportedChanges) {
-      // An envelope's price includes the reports of its arrival and its deletion.
-      this.#parts.reporter.scheduleReport('prepaid')
+  /** Schedules a report, if envelopes were stored or deleted since the last, and that is news. */
+  #reportChanges(machine: MailboxMachine): void {
+    if (machine.changes === this.#reportedChanges) {
+      return
     }
 
-    this.#reportedChanges = changes
+    const { reporter } = this.#parts
+    const mayWait = this.hasOwner && !isLiveView(reporter.everyMs)
+    if (!mayWait || isReportDue(this.#reportedTotals, machine.totals(Date.now()))) {
+      // An envelope's price includes the reports of its arrival and its deletion.
+      reporter.scheduleReport('prepaid')
+      this.#reportedChanges = machine.changes
+    }
   }
 
   // ---- the owner's socket -----------------------------------------------------------------------

@@ -287,6 +287,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.#expiry.noteOwnerSeen(this.#budget, payer)
+
+    // This completes the totals of the visit. After hibernation, we cannot tell if it had any mail.
+    if (this.#exists && !this.#isErasing) {
+      this.#reporter.scheduleReport(payer)
+    }
+
     this.#envelopes.detachOwner()
   }
 

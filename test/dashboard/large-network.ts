@@ -123,6 +123,7 @@ export class LargeNetwork {
       ],
       peers: peers.length,
       peerStatus: { healthy: peers.length, degraded: 0, unhealthy: 0, disconnected: 3, unknown: 0 },
+      quietReportMs: 1_800_000,
       backlog: BACKLOG,
       consensus: { decisions: 42, meanDecisionMs: 380, participation: 0.96 },
       rooms: rooms.length,

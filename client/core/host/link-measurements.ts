@@ -79,11 +79,19 @@ export function listLinksByRoom(client: WaypostClient, edgeHandler: string): Roo
 
   // The edge assigns us an address when it accepts our join.
   const joined = connections.filter(({ machine }) => machine.address !== undefined)
-  return joined.map((connection) => ({
+  return joined.map((connection) => toRoomLinks(client, connection, edgeHandler))
+}
+
+export function toRoomLinks(
+  client: WaypostClient,
+  connection: RoomConnection,
+  edgeHandler: string,
+): RoomLinks {
+  return {
     name: connection.name,
     links: listMemberLinks(connection, client.links.all.values()),
     sendToEdge: (bytes) => sendToEdge(connection, edgeHandler, bytes),
-  }))
+  }
 }
 
 /** Returns the links to those members of the room that its socket can reach. */

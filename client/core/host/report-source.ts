@@ -10,7 +10,7 @@ import type { EdgeEvents } from '../edge/edges.ts'
 import type { EdgeInfo } from '../edge/requests.ts'
 import type { Extensions, LinkSample, Tracer } from '../extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
-import { ensureMeter, listLinksByRoom, type RoomLinks } from './link-measurements.ts'
+import { ensureMeter, listLinksByRoom, type RoomLinks, toRoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {
   /** The bytes of this client's peer id. */
@@ -44,6 +44,9 @@ export interface ReportWatcher {
   pathChanged(connectionId: string, path: LinkVia | undefined): void
   /** Asks for a sample of the link's delay and queue, whenever it sends or changes its path. */
   sampleLink(link: LinkSample, hasFailed?: boolean): void
+  roomEntered(name: string): void
+  /** The last moment to send something to this room, or to any if the page is ending. */
+  beforeLeaving(room: RoomLinks | undefined): void
 }
 
 /** `edgeHandler` names the code in a room's Durable Object that receives the reports. */
@@ -74,18 +77,22 @@ export function createReportSource(waypost: Waypost, edgeHandler: string): Repor
     setTracer(tracer) {
       client.roomTracer = tracer
     },
-    setWatcher: (watcher) => installMonitor(client, watcher),
+    setWatcher: (watcher) => installMonitor(client, watcher, edgeHandler),
   }
 }
 
-function installMonitor(client: WaypostClient, watcher: ReportWatcher): void {
+function installMonitor(client: WaypostClient, watcher: ReportWatcher, edgeHandler: string): void {
   const pathChanged = (link: PeerLink) => {
     ensureMeter(link, client)
     watcher.pathChanged(link.connectionId, getPath(link))
     watcher.sampleLink(link)
   }
 
-  client.monitor = { pathChanged, sampleLink: watcher.sampleLink }
+  client.monitor = {
+    ...watcher,
+    pathChanged,
+    beforeLeaving: (room) => watcher.beforeLeaving(room && toRoomLinks(client, room, edgeHandler)),
+  }
   client.links.all.forEach(pathChanged)
 }
 

@@ -1,5 +1,5 @@
-// Sends the client's periodic reports, which provide the data for the edge's dashboard and health
-// API. The edge sets the period.
+// Sends the client's reports, which provide the data for the edge's dashboard and health API. The
+// edge sets the period, and protocol/features/monitoring/README.md says when a report is sent.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -15,32 +15,39 @@ import {
 } from '../../../protocol/features/monitoring/client-report.ts'
 import {
   BACKLOG_MIN,
+  HEARTBEAT_PERIODS,
+  JOIN_WINDOW_MS,
   LOSS_HEALTHY,
+  NEWS_MESSAGES_MIN,
   REPORT_LINKS_MAX,
-  REPORT_SILENT_PERIODS,
   ROUND_TRIP_HEALTHY_MS,
 } from '../../../protocol/features/monitoring/limits.ts'
+import {
+  type ObservedLink,
+  type Occasion,
+  ReportSchedule,
+} from '../../../protocol/features/monitoring/report-schedule.ts'
+import type { ReportedOutsideLink } from '../../../protocol/features/monitoring/telemetry.ts'
 import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
-import { loadCode, type Waypost } from '../../core/index.ts'
-import { createReportSource, type ReportSource, type RoomLink } from '../../core/internals.ts'
+import { loadCode, nowMs, type Waypost } from '../../core/index.ts'
+import {
+  createReportSource,
+  type ReportSource,
+  type RoomLink,
+  type RoomLinks,
+} from '../../core/internals.ts'
 import type { MessageCounts, ReportSettings, TelemetryCollector } from './telemetry.ts'
 
-/**
- * Reports are jittered by up to this fraction of the period, so that clients that joined together
- * do not report together.
- */
-const REPORT_SPREAD = 0.25
+/** First reports are delayed by up to this fraction, so that a crowd does not report at once. */
+const FIRST_REPORT_SPREAD = 0.25
+/** A page can announce its end twice. Without messages, less time than this is not reported. */
+const UNREPORTED_MS_MIN = 1_000
 /**
  * Reporting starts when the first peer connects. If none does, it starts after this delay, so that
  * rooms with a single member are reported too. Reporting does not start immediately, because
  * fetching the reporting period from the edge would delay the client's first message.
  */
 const START_WHEN_ALONE_MS = 5_000
-/**
- * The first report comes within this time, even if the period is longer, so that short sessions are
- * reported too.
- */
-const FIRST_REPORT_MS_MAX = 60_000
 /** How long to wait before asking again, if the edge has not told us the period. */
 const RETRY_MS = 60_000
 /** The name of the code in a room's Durable Object that receives the reports. */
@@ -52,6 +59,7 @@ export function startReports(waypost: Waypost): void {
 
   const firstConnection = Promise.withResolvers<void>()
   reports.watchLinks({ onConnected: firstConnection.resolve })
+  reports.watchPage()
 
   const aloneForAWhile = pause(START_WHEN_ALONE_MS, source.signal)
   void Promise.race([firstConnection.promise, aloneForAWhile]).then(() =>
@@ -72,31 +80,26 @@ async function reportPeriodically(source: ReportSource, reports: Reports): Promi
       continue
     }
 
+    reports.configure(settings)
+
     // A period of 0 turns reports off.
     const { reportEveryMs = 0 } = settings
     if (reportEveryMs === 0 || signal.aborted) {
       return
     }
 
-    reports.configure(settings)
-    await pause(isFirst ? firstDelayMs(reportEveryMs) : nextDelayMs(reportEveryMs), signal)
+    await pause(isFirst ? firstDelayMs(reportEveryMs) : reportEveryMs, signal)
     isFirst = false
 
     if (!signal.aborted) {
-      reports.send()
+      reports.endPeriod()
     }
   }
 }
 
-/** The first report comes at a random time, so that clients that started together spread out. */
+/** A room's first report comes when its links have settled, even if the period is longer. */
 function firstDelayMs(periodMs: number): number {
-  const fraction = REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random()
-  return Math.min(periodMs, FIRST_REPORT_MS_MAX) * fraction
-}
-
-function nextDelayMs(periodMs: number): number {
-  const jitter = REPORT_SPREAD * (2 * Math.random() - 1)
-  return periodMs * (1 + jitter)
+  return Math.min(periodMs / 2, JOIN_WINDOW_MS) * (1 + FIRST_REPORT_SPREAD * Math.random())
 }
 
 /** Resolves after the delay, or as soon as the signal is aborted. */
@@ -117,10 +120,10 @@ function pause(ms: number, signal: AbortSignal): Promise<void> {
   })
 }
 
-// ---- the reports of one period ------------------------------------------------------------------
+// ---- the reports --------------------------------------------------------------------------------
 
 // In each room, the client reports its links to that room's members. What concerns the client as a
-// whole goes only into the first report that is sent.
+// whole goes only to the first room.
 
 /** The measurements of a link that can reveal trouble. */
 interface LinkMeasurements {
@@ -129,14 +132,27 @@ interface LinkMeasurements {
   readonly waitingMessages?: number | undefined
 }
 
+/** A room, and what we report there. */
+interface AssignedRoom {
+  readonly room: RoomLinks
+  readonly links: readonly (ReportedLink & ObservedLink)[]
+  readonly outsideLinks: ReportedOutsideLink[]
+  readonly isFirst: boolean
+}
+
 const NO_MESSAGES: MessageCounts = { delivered: 0, failed: 0 }
 
 class Reports {
   readonly #source: ReportSource
   readonly #counters: ClientCounters
-  #periodNumber = 0
+  /** The rooms that we report to, by name. Most internal rooms are not among them. */
+  #schedules = new Map<string, ReportSchedule>()
+  #heartbeatAtMs = nowMs()
+  /** People switch tabs all the time, so that causes at most one report in each period. */
+  #mayReportWhenHidden = true
+  #totalsAtPeriodStart = NO_MESSAGES
   #reportedMessageTotals = NO_MESSAGES
-  /** Undefined until the edge has asked for reports. */
+  /** Undefined until the edge has told us its settings. */
   #settings: ReportSettings | undefined
 
   /**
@@ -157,6 +173,8 @@ class Reports {
   watchLinks({ onConnected }: { onConnected: () => void }): void {
     this.#source.setWatcher({
       sampleLink: (link, hasFailed) => this.#sampleLink(link, hasFailed),
+      roomEntered: (name) => void this.#onRoomEntered(name),
+      beforeLeaving: (room) => this.#beforeLeaving(room),
       pathChanged: (connectionId, path) => {
         this.#counters.recordPath(connectionId, path)
 
@@ -172,9 +190,12 @@ class Reports {
     this.#settings = settings
     this.#telemetry?.configure(settings)
 
+    // This also forgets the rooms that have ended.
+    this.#schedules = new Map(this.#source.rooms.map(({ name }) => [name, this.#getSchedule(name)]))
+
     // The links of topics are reported by telemetry.ts too.
     const usesTopics = this.#source.extensions?.topicLinks !== undefined
-    if (this.#hasSeenTrouble || settings.traceSample || usesTopics) {
+    if (this.#everyMs > 0 && (this.#hasSeenTrouble || settings.traceSample || usesTopics)) {
       this.#loadTelemetry()
     }
   }
@@ -188,7 +209,7 @@ class Reports {
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
     this.#hasSeenTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
 
-    if (this.#hasSeenTrouble && this.#settings) {
+    if (this.#hasSeenTrouble && this.#everyMs > 0) {
       this.#loadTelemetry()
     }
     this.#telemetry?.conditions.checkSoon()
@@ -199,44 +220,132 @@ class Reports {
 
     this.#loadingTelemetry ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
       (code) => {
-        this.#telemetry = new code.TelemetryCollector(this.#source, this.#reportedMessageTotals)
+        this.#telemetry = new code.TelemetryCollector(this.#source, this.#totalsAtPeriodStart)
         this.#telemetry.configure(this.#settings)
       },
       () => {}, // The download is given up only when the client has closed.
     )
   }
 
-  /** Sends one report to each room that has something to report. */
-  send(): void {
-    const rooms = this.#assignLinksToRooms()
-    if (rooms.length === 0) {
+  get #everyMs(): number {
+    return this.#settings?.reportEveryMs ?? 0
+  }
+
+  get #unreportedMessages(): number {
+    const { delivered, failed } = this.#source.counts
+    const reported = this.#reportedMessageTotals
+    return delivered + failed - reported.delivered - reported.failed
+  }
+
+  get #hasUnreportedErrors(): boolean {
+    const hasFailedMessages = this.#source.counts.failed > this.#reportedMessageTotals.failed
+    return hasFailedMessages || this.#counters.hasErrors
+  }
+
+  /** Reports to each room for which there is news, or to all of them if a heartbeat is due. */
+  endPeriod(): void {
+    // Timers are late in a hidden tab, so we go by the clock instead of counting the periods.
+    const periods = Math.round((nowMs() - this.#heartbeatAtMs) / this.#everyMs)
+    const isHeartbeat = periods >= HEARTBEAT_PERIODS
+    if (isHeartbeat) {
+      this.#heartbeatAtMs = nowMs()
+    }
+
+    for (const room of this.#assignLinksToRooms()) {
+      this.#report(room, isHeartbeat ? 'heartbeat' : 'check')
+    }
+
+    this.#totalsAtPeriodStart = this.#source.counts
+    this.#mayReportWhenHidden = true
+    this.#telemetry?.conditions.endPeriod()
+  }
+
+  /** The rooms that we enter before we know the period get their first report at its first end. */
+  async #onRoomEntered(name: string): Promise<void> {
+    if (this.#everyMs === 0 || !this.#source.rooms.some((room) => room.name === name)) {
       return
     }
 
-    const messageCounts = this.#takeMessageCounts()
-    const hasMessages = messageCounts.delivered + messageCounts.failed > 0
+    this.#getSchedule(name).onEntered()
+    await pause(firstDelayMs(this.#everyMs), this.#source.signal)
 
-    // An empty report would wake the room for nothing, so it is sent only every few periods.
-    const isEmptyReportDue = this.#periodNumber % REPORT_SILENT_PERIODS === 0
-    this.#periodNumber++
+    const entered = this.#assignLinksToRooms().find(({ room }) => room.name === name)
+    if (entered !== undefined) {
+      this.#report(entered, 'extra')
+    }
+  }
 
-    // True if the platform provides all of our cryptographic algorithms itself.
-    const native = Object.values(this.#source.suite.status).every((backend) => backend === 'native')
-    let isFirstReport = true
-
-    for (const { room, links } of rooms) {
-      const telemetry = this.#telemetry?.take(room.name)
-      const hasNews = links.length > 0 || telemetry !== undefined || (isFirstReport && hasMessages)
-      if (hasNews || isEmptyReportDue) {
-        const aboutClient = isFirstReport
-          ? { ...messageCounts, counts: this.#counters.take() }
-          : NO_MESSAGES
-        room.sendToEdge(encodeReport({ native, ...aboutClient, telemetry, links }))
-        isFirstReport = false
+  /**
+   * A phone may discard a hidden page without another event, and Firefox closes the sockets of a
+   * navigating page before `pagehide`. We hand in our counts while we still can.
+   */
+  watchPage(): void {
+    const { signal } = this.#source
+    const onVisibilityChange = () => {
+      const hasCounts = this.#unreportedMessages > 0 || this.#hasUnreportedErrors
+      if (document.hidden && hasCounts && this.#mayReportWhenHidden) {
+        this.#mayReportWhenHidden = false
+        this.#reportCounts()
       }
     }
 
-    this.#telemetry?.conditions.endPeriod()
+    globalThis.document?.addEventListener('visibilitychange', onVisibilityChange, { signal })
+    globalThis.addEventListener?.('beforeunload', () => this.#reportCounts(), { signal })
+  }
+
+  #reportCounts(): void {
+    const [first] = this.#assignLinksToRooms()
+    if (first !== undefined && this.#everyMs > 0) {
+      this.#report(first, 'extra')
+    }
+  }
+
+  /** Completes the totals of the visit, if the page is ending or this is the last of our rooms. */
+  #beforeLeaving(leaving: RoomLinks | undefined): void {
+    const { rooms } = this.#source
+    const room = leaving ?? rooms[0]
+    const isLast = leaving === undefined || rooms.every(({ name }) => name === leaving.name)
+    const hasCounts =
+      this.#unreportedMessages > 0 ||
+      this.#hasUnreportedErrors ||
+      this.#counters.unreportedMs >= UNREPORTED_MS_MIN
+
+    // The room sends a summary when we have left, so this report need not ask for one.
+    if (room && this.#schedules.has(room.name) && isLast && hasCounts && this.#everyMs > 0) {
+      this.#send({ room, links: [], outsideLinks: [], isFirst: true }, { isRoutine: true })
+    }
+  }
+
+  #getSchedule(name: string): ReportSchedule {
+    const schedule = this.#schedules.get(name) ?? new ReportSchedule()
+    this.#schedules.set(name, schedule)
+    return schedule
+  }
+
+  #report(assigned: AssignedRoom, occasion: Occasion): void {
+    const { room, links, outsideLinks, isFirst } = assigned
+    const isBusy = this.#unreportedMessages >= NEWS_MESSAGES_MIN
+    const hasNews = isFirst && (isBusy || this.#hasUnreportedErrors || !!this.#telemetry?.hasSpans)
+
+    const observed = { links: [...links, ...outsideLinks], hasNews, everyMs: this.#everyMs }
+    const kind = this.#getSchedule(room.name).decide(occasion, observed, nowMs())
+    if (kind !== undefined) {
+      this.#send(assigned, { isRoutine: kind === 'routine' })
+    }
+  }
+
+  #send(
+    { room, links, outsideLinks, isFirst }: AssignedRoom,
+    { isRoutine }: { isRoutine: boolean },
+  ): void {
+    // True if the platform provides all of our cryptographic algorithms itself.
+    const native = Object.values(this.#source.suite.status).every((backend) => backend === 'native')
+    const telemetry = this.#telemetry?.take(outsideLinks)
+    const aboutClient = isFirst
+      ? { ...this.#takeMessageCounts(), counts: this.#counters.take() }
+      : NO_MESSAGES
+
+    room.sendToEdge(encodeReport({ native, isRoutine, ...aboutClient, telemetry, links }))
   }
 
   /** Returns the number of messages that were delivered or failed since the last call. */
@@ -256,20 +365,21 @@ class Reports {
    * both ends choose the same one. The groups of topics come last, so that the application's rooms
    * get all their links.
    */
-  #assignLinksToRooms() {
+  #assignLinksToRooms(): AssignedRoom[] {
     const isGroup = ({ name }: { name: string }) => name.startsWith(GROUP_PREFIX)
     const byName = [...this.#source.rooms].sort((a, b) => (a.name < b.name ? -1 : 1))
     const rooms = [...byName.filter((room) => !isGroup(room)), ...byName.filter(isGroup)]
     const peersInEarlierRooms = new Set<PeerId>()
 
-    return rooms.map((room) => {
+    return rooms.map((room, index) => {
       const newLinks = room.links.filter(({ peer }) => !peersInEarlierRooms.has(peer))
       for (const link of room.links) {
         peersInEarlierRooms.add(link.peer)
         this.#sampleLink(link)
       }
 
-      return { room, links: this.#chooseLinks(newLinks) }
+      const outsideLinks = this.#telemetry?.listOutsideLinks(room.name) ?? []
+      return { room, links: this.#chooseLinks(newLinks), outsideLinks, isFirst: index === 0 }
     })
   }
 
@@ -277,7 +387,7 @@ class Reports {
    * Returns the connected links, up to the limit for one report. Both ends of a link compute the
    * same rank for it, so they tend to report the same links.
    */
-  #chooseLinks(links: readonly RoomLink[]): ReportedLink[] {
+  #chooseLinks(links: readonly RoomLink[]): AssignedRoom['links'] {
     const { self } = this.#source
     return links
       .filter(({ via }) => via !== undefined)
@@ -337,10 +447,19 @@ class ClientCounters {
     })
   }
 
+  /** The time that the counts cover. */
+  get unreportedMs(): number {
+    return performance.now() - this.#lastReportAtMs
+  }
+
+  /** Time without an edge counts as an error too. */
+  get hasErrors(): boolean {
+    return 'offlineMs' in this.#counts || COUNTED_ERRORS.some((code) => code in errorCounts)
+  }
+
   /** Returns the counts and resets them. */
   take(): ClientCounts {
-    // This is the length of the period that the counts cover.
-    this.#add('watchedMs', performance.now() - this.#lastReportAtMs)
+    this.#add('watchedMs', this.unreportedMs)
 
     for (const code of COUNTED_ERRORS) {
       this.#add(code, errorCounts[code] ?? 0)

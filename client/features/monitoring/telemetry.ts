@@ -47,11 +47,18 @@ export class TelemetryCollector {
     this.conditions.start(reportEveryMs)
   }
 
-  /** Returns what the next report to this room should carry, if anything. */
-  take(room: string): Uint8Array | undefined {
-    // Links that leave our groups are reported only once, to the first group.
+  get hasSpans(): boolean {
+    return this.#traces.hasSpans
+  }
+
+  /** Links that leave our groups are reported only once, to the first group. */
+  listOutsideLinks(room: string): ReportedOutsideLink[] {
     const firstGroup = this.#source.rooms.find(({ name }) => name.startsWith(GROUP_PREFIX))
-    const outsideLinks = room === firstGroup?.name ? this.#outsideLinks() : []
+    return room === firstGroup?.name ? this.#outsideLinks() : []
+  }
+
+  /** Returns what a report should carry, if anything. */
+  take(outsideLinks: ReportedOutsideLink[]): Uint8Array | undefined {
     const spans = this.#traces.take()
 
     const isEmpty = spans.length === 0 && outsideLinks.length === 0
@@ -195,8 +202,8 @@ class ConditionReports {
 //
 // Each message or task has random bytes that its sender and receivers all know, such as its id.
 // They use those bytes as the trace id, and decide from them alone whether to sample, so they agree
-// without communicating. Finished spans are sent with the client's next report, and cost no extra
-// request. Mail and private routes are never traced, because matching spans would tell the edge who
+// without communicating. Finished spans are sent with the client's next report, at the end of the
+// period. Mail and private routes are never traced, because matching spans would tell the edge who
 // writes to whom.
 
 /** Maps an id to a number from 0 to 1. The first byte is skipped, because it may contain flags. */
@@ -210,6 +217,10 @@ type FinishedSpan = Omit<ReportedSpan, 'agoMs'> & {
 class Traces implements Tracer {
   #sampleFraction = 0
   #spans: FinishedSpan[] = []
+
+  get hasSpans(): boolean {
+    return this.#spans.length > 0
+  }
 
   /** Sets the fraction of messages and tasks to trace, from 0 to 1. */
   setSampleFraction(fraction: number): void {

@@ -64,11 +64,21 @@ export class Alerting {
       return
     }
 
+    const active = this.#alerts.all.filter(({ untilMs }) => untilMs > nowMs)
+    const hasNewName = alerts.some(({ name }) => !active.some((alert) => alert.name === name))
+
     for (const alert of alerts) {
       this.#alerts.raise(alert, nowMs)
     }
 
-    this.#stateRow.saveSoon()
+    // There are few names, and each alert lasts for minutes. Anything else is safe to lose, because
+    // it is raised again for as long as its cause persists.
+    if (hasNewName) {
+      this.#stateRow.save()
+    } else {
+      this.#stateRow.saveIfDue()
+    }
+
     this.#setAlarm()
   }
 

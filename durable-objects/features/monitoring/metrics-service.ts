@@ -3,12 +3,15 @@
 // object. docs/decisions/0023-metrics-and-backups.md describes the costs.
 //
 // The database rows that a report writes are charged to its payer. If that payer has no allowance
-// left, the report is not lost. It waits in the state row (state-row.ts), which is saved within a
-// minute.
+// left, the report is dropped, and the health of every network says that it may be incomplete.
 
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import { HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
-import { readScales, type ScaleSettings } from '../../../protocol/core/edge/budget/limits.ts'
+import {
+  readScales,
+  type ScaleSettings,
+  UNATTRIBUTED_PAYER,
+} from '../../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import {
   addMetrics,
@@ -17,6 +20,7 @@ import {
   type SourceKind,
   type SourceService,
   type SourceState,
+  sumMetrics,
 } from '../../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../../protocol/features/monitoring/alerts.ts'
@@ -31,8 +35,13 @@ import {
   computeClientQueues,
   computeHealth,
   computeMailStats,
+  findGaugesAfter,
 } from '../../../protocol/features/monitoring/health.ts'
-import { RANGES, type RangeName } from '../../../protocol/features/monitoring/limits.ts'
+import {
+  RANGES,
+  type RangeName,
+  roomLifetimeMs,
+} from '../../../protocol/features/monitoring/limits.ts'
 import {
   countMembers,
   countSources,
@@ -53,12 +62,12 @@ import { HistoryTable, startOfStep } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
 import { attempts } from './schema.ts'
 import { SourceTable, sumCacheLifetimeMs } from './source-table.ts'
-import { Allowances, type NetworkCounts, NO_NETWORK, StateRow, WaitingCounts } from './state-row.ts'
+import { Allowances, StateRow } from './state-row.ts'
 
 /** Minimum interval between two checks of the alert thresholds. */
 const ALERT_CHECK_MS = 5_000
-/** Sampling reads a row for each room, so a network with this many is sampled once a minute. */
-const MANY_ROOMS = 50
+/** Counts under this name go only into the deployment's totals. */
+const NO_NETWORK = ''
 
 /** The rows charged for storing a source's gauges. */
 const ROWS_PER_SOURCE = 1
@@ -77,7 +86,7 @@ export class MetricsService implements SourceService, MetricsApi {
   readonly #tables: Tables
   readonly #stateRow: StateRow
   readonly #allowances: Allowances
-  readonly #waitingCounts: WaitingCounts
+  readonly #drops: { droppedAtMs: number }
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
@@ -91,7 +100,7 @@ export class MetricsService implements SourceService, MetricsApi {
     this.#tables = tables
     this.#stateRow = stateRow
     this.#allowances = new Allowances(stateRow, readScales(env).payer)
-    this.#waitingCounts = new WaitingCounts(stateRow)
+    this.#drops = stateRow.restore({ droppedAtMs: 0 })
     this.#sources = new SourceTable(tables, stateRow)
     this.#history = new HistoryTable(tables)
     this.#alerting = new Alerting(ctx, stateRow, this.#history, env.ALERT_URL)
@@ -99,37 +108,36 @@ export class MetricsService implements SourceService, MetricsApi {
 
   // ---- reports ----------------------------------------------------------------------------------
 
-  /** Stores a report, or defers it if its payer has no allowance left. */
+  /** Stores a report, unless its payer has no allowance left. */
   report(source: SourceId, state: SourceState, payer: Payer): void {
     const nowMs = Date.now()
-    const rows = ROWS_PER_SOURCE + (state.counts ? ROWS_PER_ENTRY : 0)
+    const { kind, network } = source
 
-    if (this.#allowances.tryCharge(payer, rows, nowMs)) {
+    // The first report of a room in each minute records what the network was like until then.
+    const needsSample =
+      kind === 'room' && this.#history.readForUpdate(MINUTE_MS, nowMs, network).gauges === null
+    const addsHistory = needsSample || state.counts !== undefined
+    const rows = ROWS_PER_SOURCE + (addsHistory ? ROWS_PER_ENTRY : 0)
+    const isPaid = this.#allowances.tryCharge(payer, rows, nowMs)
+
+    if (!isPaid) {
+      this.#recordDrop(nowMs)
+    } else if (addsHistory) {
+      const sample = needsSample ? this.#sources.sum('room', network, nowMs) : null
+      this.#writeHistory(network, state.counts ?? {}, sample)
+    }
+
+    // A removal is free, because it can only delete a row that somebody has paid for.
+    if (isPaid || state.gauges === undefined) {
       this.#sources.put(source, state, nowMs)
-      if (state.counts !== undefined) {
-        const dueCounts = this.#waitingCounts.addPaid(source.network, state.counts, nowMs)
-        this.#writeCounts(source, dueCounts)
-      }
-      return
     }
-
-    this.#sources.defer(source, state, nowMs)
-    if (state.counts !== undefined) {
-      // Unpaid counts wait too. Now and then, all that are waiting become due together.
-      const dueCounts = this.#waitingCounts.addUnpaid(source.network, state.counts, nowMs)
-      this.#writeCounts(source, dueCounts)
-    }
-
-    this.#stateRow.saveSoon()
   }
 
-  /** Adds counts to the history. They may include waiting counts of other networks. */
-  #writeCounts(reporter: SourceId, dueCounts: readonly NetworkCounts[]): void {
-    for (const due of dueCounts) {
-      // The history also keeps a sample of the summed gauges of each network's rooms. We renew it
-      // when one of those rooms has reported.
-      const shouldSampleRooms = reporter.kind === 'room' && due.network === reporter.network
-      this.#writeHistory(due, { shouldSampleRooms })
+  /** This writes a row, so it records at most one drop in each period. */
+  #recordDrop(nowMs: number): void {
+    if (nowMs - this.#drops.droppedAtMs >= reportEveryMs(this.#env)) {
+      this.#drops.droppedAtMs = nowMs
+      this.#stateRow.save()
     }
   }
 
@@ -139,17 +147,13 @@ export class MetricsService implements SourceService, MetricsApi {
    */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer: Payer): PairKey[] {
     const nowMs = Date.now()
-    const isPaid = this.#allowances.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
-    const dueCounts = isPaid
-      ? this.#waitingCounts.addPaid(NO_NETWORK, counts, nowMs)
-      : this.#waitingCounts.addUnpaid(NO_NETWORK, counts, nowMs)
 
-    for (const due of dueCounts) {
-      this.#writeHistory(due)
-    }
-
-    if (!isPaid) {
-      this.#stateRow.saveSoon()
+    // The counts cover all of the isolate's clients, so one of them must not hide their errors.
+    const payers = readMetric(counts, 'errors') > 0 ? [payer, UNATTRIBUTED_PAYER] : [payer]
+    if (payers.some((each) => this.#allowances.tryCharge(each, ROWS_PER_ENTRY, nowMs))) {
+      this.#writeHistory(NO_NETWORK, counts)
+    } else {
+      this.#recordDrop(nowMs)
     }
 
     const paidAttempts = attempts.filter((attempt) =>
@@ -164,7 +168,7 @@ export class MetricsService implements SourceService, MetricsApi {
    * Adds counts to the current minute. The service has no timer for its upkeep, so these writes
    * also trigger the hourly clean-up and the check of the alert thresholds.
    */
-  #writeHistory({ network, counts }: NetworkCounts, { shouldSampleRooms = false } = {}): void {
+  #writeHistory(network: string, counts: Metrics, roomSample: Metrics | null = null): void {
     const nowMs = Date.now()
 
     // Once an hour, the history rolls its minutes up into hours. We then prune the other tables.
@@ -176,11 +180,7 @@ export class MetricsService implements SourceService, MetricsApi {
 
     const minute = this.#history.readForUpdate(MINUTE_MS, nowMs, network)
     addMetrics(minute.counts, counts)
-
-    const hasSampleOfManyRooms = minute.gauges !== null && countSources(minute.gauges) >= MANY_ROOMS
-    if (shouldSampleRooms && !hasSampleOfManyRooms) {
-      minute.gauges = this.#sources.sum('room', network, nowMs)
-    }
+    minute.gauges ??= roomSample
     this.#history.save(minute)
 
     // A report with errors always triggers a check, because the next one may be hours away.
@@ -214,6 +214,7 @@ export class MetricsService implements SourceService, MetricsApi {
       mailboxSum,
       shardSum: this.#sources.cachedSum('shard', network, nowMs),
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, untilMs, network),
+      droppedAtMs: this.#drops.droppedAtMs,
     }
 
     // The response says how old the cached metrics of the mailboxes may be.
@@ -264,10 +265,32 @@ export class MetricsService implements SourceService, MetricsApi {
       peers += distinctPeers(this.#readRooms(network, nowMs), nowMs).count
     }
 
+    const peersByStep = range === 'hour' ? this.#estimatePeersByMinute(fromMs, peers) : undefined
+
     return {
-      ...rangeView({ range, fromMs, steps, peers }, reportEveryMs(this.#env), nowMs),
+      ...rangeView({ range, fromMs, steps, peers, peersByStep }, nowMs),
       ...this.#alerting.view(nowMs),
     }
+  }
+
+  /** Covers an hour of all networks. We assume that peers were in as many rooms as they are now. */
+  #estimatePeersByMinute(fromMs: number, currentPeers: number): number[] {
+    const nowMs = Date.now()
+    const everyMs = reportEveryMs(this.#env)
+    const rows = this.#history.rows(MINUTE_MS, fromMs, fromMs + HOUR_MS + roomLifetimeMs(everyMs))
+    const minutesByNetwork = Map.groupBy(rows, ({ network }) => network)
+    const networks = [...minutesByNetwork].map(([network, minutes]) => {
+      return { minutes, roomSum: this.#sources.sum('room', network, nowMs) }
+    })
+
+    const currentMembers = countMembers(sumMetrics(networks.map(({ roomSum }) => roomSum)))
+    const peersPerMember = currentMembers === 0 ? 1 : Math.min(1, currentPeers / currentMembers)
+
+    return Array.from({ length: RANGES.hour.points }, (_, minute) => {
+      const atMs = fromMs + minute * MINUTE_MS
+      const gauges = networks.map((network) => findGaugesAfter(network, atMs, everyMs, nowMs))
+      return peersPerMember * countMembers(sumMetrics(gauges))
+    })
   }
 
   #readRooms(network: string, nowMs: number) {

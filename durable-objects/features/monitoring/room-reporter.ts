@@ -169,16 +169,16 @@ class RoomReporter implements RoomObserver {
       } else if (effect.kind === 'remove') {
         causeOfUpload = effect.member
         this.#recordRemoval(effect, nowMs)
-      } else if (this.#countEffect(effect)) {
+      } else if (this.#countEffect(effect, nowMs)) {
         haveCountsChanged = true
       }
     }
 
     const isSummaryDue = this.#monitor.claimDueSummary(this.#room.memberCount, nowMs)
-    if (causeOfUpload !== undefined) {
-      this.#scheduleUpload(causeOfUpload)
-    } else if (isSummaryDue) {
+    if (isSummaryDue) {
       this.#schedulePeriodicUpload()
+    } else if (causeOfUpload !== undefined) {
+      this.#scheduleUpload(causeOfUpload)
     }
 
     if (haveCountsChanged || causeOfUpload !== undefined) {
@@ -187,7 +187,7 @@ class RoomReporter implements RoomObserver {
   }
 
   /** Counts relayed messages, refusals and failed deliveries. Returns true if it did. */
-  #countEffect(effect: RoomEffect): boolean {
+  #countEffect(effect: RoomEffect, nowMs: number): boolean {
     switch (effect.kind) {
       case 'send':
       case 'sendAll':
@@ -200,14 +200,14 @@ class RoomReporter implements RoomObserver {
         return true
 
       case 'refuseJoin':
-        this.#monitor.count(`refused ${effect.code}`)
+        this.#monitor.countFailure(`refused ${effect.code}`, 1, nowMs)
         return true
 
       case 'drop':
         if (UNDELIVERED_REASONS.has(effect.reason)) {
-          this.#monitor.count('dropped', effect.times)
+          this.#monitor.countFailure('dropped', effect.times, nowMs)
         } else {
-          this.#monitor.count(`refused ${effect.reason}`)
+          this.#monitor.countFailure(`refused ${effect.reason}`, 1, nowMs)
         }
         return true
 

@@ -36,7 +36,7 @@ export const history = sqliteTable(
     atMs: integer().notNull(),
     network: text().notNull(),
     counts: metrics().notNull(),
-    /** The gauges summed over all rooms in the network, as sampled during this minute. */
+    /** The summed gauges of the network's rooms, before the first one reported in this minute. */
     gauges: metrics(),
   },
   (table) => [primaryKey({ columns: [table.stepMs, table.atMs, table.network] })],

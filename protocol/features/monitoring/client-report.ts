@@ -1,4 +1,4 @@
-// The report that a client sends to each room once per period: its links in that room, how many of
+// The report that a client sends to each of its rooms: its links in that room, how many of
 // its messages were delivered, and counters for its offline time, path changes and errors. It is
 // sent as a message to the room's `network` feature. See README.md.
 
@@ -74,6 +74,8 @@ export interface ReportedLink extends LinkQuality {
 export interface ClientReport {
   /** True if all of the client's cryptography uses native implementations. */
   readonly native: boolean
+  /** True if the report has no news, so that it can wait for the room's next summary. */
+  readonly isRoutine?: boolean
   /**
    * How many messages to peers were acknowledged since the last report. `failed` counts those that
    * were not acknowledged in time.
@@ -90,6 +92,7 @@ export interface ClientReport {
 const NATIVE = 1
 const HAS_COUNTS = 2
 const HAS_TELEMETRY = 4
+const ROUTINE = 8
 
 /** A counter saturates instead of overflowing. */
 export const counterCodec = t.mapped(t.u32, Number, (count) =>
@@ -116,7 +119,7 @@ export const millisecondsCodec = measurementCodec(t.u16, REPORT_RTT_MAX_MS)
 const fractionCodec = measurementCodec(t.u8, /* maxSteps */ 200, /* stepsPerUnit */ 200)
 
 const headCodec = t.record({
-  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY),
+  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY | ROUTINE),
   delivered: counterCodec,
   failed: counterCodec,
 })
@@ -149,13 +152,17 @@ const countsCodec = t.mapped(
 )
 
 export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
-  const { native, counts, telemetry, links } = report
+  const { native, isRoutine, counts, telemetry, links } = report
   if (links.length > REPORT_LINKS_MAX) {
     throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
   }
 
   const writer = new Writer()
-  const flags = (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (telemetry ? HAS_TELEMETRY : 0)
+  const flags =
+    (native ? NATIVE : 0) |
+    (counts ? HAS_COUNTS : 0) |
+    (telemetry ? HAS_TELEMETRY : 0) |
+    (isRoutine ? ROUTINE : 0)
   headCodec.write({ ...report, flags }, writer)
 
   if (counts !== undefined) {
@@ -180,11 +187,12 @@ export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
     const { flags, delivered, failed } = headCodec.read(reader)
     const has = (flag: number) => (flags & flag) !== 0
 
+    const routine = has(ROUTINE) ? { isRoutine: true } : {}
     const counts = has(HAS_COUNTS) ? { counts: countsCodec.read(reader) } : {}
     const telemetry = has(HAS_TELEMETRY) ? { telemetry: telemetryCodec.read(reader) } : {}
     const links = linksCodec.read(reader)
 
-    return { native: has(NATIVE), delivered, failed, ...counts, ...telemetry, links }
+    return { native: has(NATIVE), delivered, failed, ...routine, ...counts, ...telemetry, links }
   })
 }
 

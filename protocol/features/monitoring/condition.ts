@@ -5,7 +5,12 @@
 import { PRIORITIES, type Priority } from '../../core/base/containers/priority-queue.ts'
 import * as t from '../../core/base/formats/codec.ts'
 import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
-import { BACKLOG_MIN, LOSS_HEALTHY, ROUND_TRIP_HEALTHY_MS } from './limits.ts'
+import {
+  BACKLOG_MIN,
+  LOSS_HEALTHY,
+  ROUND_TRIP_DEGRADED_MS,
+  ROUND_TRIP_HEALTHY_MS,
+} from './limits.ts'
 
 /** Messages that wait to be sent, by priority. */
 export type QueueDepth = Readonly<Record<Priority, number>>
@@ -43,7 +48,11 @@ export const HEALTHY: HealthLimits = {
   roundTripMs: ROUND_TRIP_HEALTHY_MS,
   loss: LOSS_HEALTHY,
 }
-export const DEGRADED: HealthLimits = { success: 0.8, roundTripMs: 1_500, loss: 0.2 }
+export const DEGRADED: HealthLimits = {
+  success: 0.8,
+  roundTripMs: ROUND_TRIP_DEGRADED_MS,
+  loss: 0.2,
+}
 /** The success rate is ignored if it is based on fewer messages than this. */
 export const SUCCESS_MESSAGES_MIN = 20
 
@@ -60,7 +69,7 @@ export const NORMAL: Condition = { status: 'healthy', queueDepth: EMPTY_QUEUES }
  * A room receives both conditions and periodic reports from its members, and tells them apart by
  * their first byte. Only a condition starts with this value.
  */
-const CONDITION_TAG = 8
+const CONDITION_TAG = 16
 
 export const conditionCodec: t.Codec<Condition> = t.mapped(
   t.record({

@@ -99,7 +99,7 @@ function checkErrors(metrics: Metrics): Finding | undefined {
   const route = mostFrequentLabel(metrics, ERRORS_BY.route)
   const objectClass = mostFrequentLabel(metrics, ERRORS_BY.objectClass)
 
-  let value = `${percent(share)} of requests failed`
+  let value = `An estimated ${percent(share)} of requests failed`
   if (route) {
     value += `, mostly at ${route}`
   }

@@ -13,7 +13,7 @@ import {
   SUCCESS_MESSAGES_MIN,
   totalDepth,
 } from './condition.ts'
-import { periodInWholeMinutesMs, roomLifetimeMs } from './limits.ts'
+import { periodInWholeMinutesMs, quietReportMs, roomLifetimeMs } from './limits.ts'
 import {
   countMembers,
   countSources,
@@ -32,10 +32,20 @@ import { distinctPeers } from './topology.ts'
  */
 const WINDOW_PERIODS = 5
 const REFUSALS_SHOWN = 12
+/** These depend on counts and measurements that quiet sources report late. */
+const ESTIMATED_FIELDS = [
+  'traffic',
+  'links.medianRttMs',
+  'links.p95RttMs',
+  'consensus',
+  'dht.gets',
+  'dht.found',
+  'history',
+]
 
 /**
- * One minute of a network's history. `gauges` is the sum over its rooms, and is null if no room
- * reported in that minute.
+ * One minute of a network's history. `gauges` is the sum over its rooms before the minute's first
+ * report, and is null if no room reported in that minute.
  */
 export interface Minute {
   readonly atMs: number
@@ -51,6 +61,8 @@ export interface NetworkMetrics {
   readonly shardSum: Metrics
   /** The minutes of the last hour, oldest first. */
   readonly minutes: readonly Minute[]
+  /** When the service last dropped a report of any network, or up to a period earlier. */
+  readonly droppedAtMs?: number | undefined
 }
 
 interface TrafficSummary {
@@ -100,6 +112,11 @@ export interface NetworkHealth extends Verdict {
   readonly atMs: number
   /** True if some rooms are too large to list all of their members. */
   readonly partial: boolean
+  /** True if the service has recently dropped reports, so that any figure may be off. */
+  readonly incomplete: boolean
+  /** The fields that are estimates. */
+  readonly estimated: string[]
+  readonly quietReportMs: number
   readonly version: typeof VERSION
   readonly peers: number
   readonly peerStatus: Record<PeerStatus, number>
@@ -134,7 +151,7 @@ export function computeHealth(
   everyMs: number,
   nowMs: number,
 ): NetworkHealth {
-  const { roomSum, mailboxSum, shardSum, minutes } = network
+  const { roomSum, mailboxSum, shardSum, minutes, droppedAtMs } = network
   const windowMs = healthWindowMs(everyMs)
   const recent = minutes.filter(({ atMs }) => atMs > nowMs - windowMs)
   const counts = sumMetrics(recent.map((minute) => minute.counts))
@@ -158,6 +175,10 @@ export function computeHealth(
   return {
     atMs: nowMs,
     partial: unlisted > 0,
+    incomplete:
+      droppedAtMs !== undefined && nowMs - droppedAtMs < roomLifetimeMs(everyMs) + everyMs,
+    estimated: ESTIMATED_FIELDS,
+    quietReportMs: quietReportMs(everyMs),
     ...evaluateHealth({ expectsReports: everyMs > 0, hasReports, ...deliveries, ...links }),
     version: VERSION,
     peers,
@@ -253,36 +274,46 @@ function summarizeTraffic(counts: Metrics, minuteCount = 1): TrafficSummary {
 }
 
 /**
- * Returns a point of the history chart for each minute since the first report. Rooms send their
- * counts once per period, so traffic is a moving average over that time.
+ * Returns the sum of a network's room gauges at the end of the minute that begins at `atMs`. Gauges
+ * change only with a report, so that is the next sample, or else the current sum.
+ */
+export function findGaugesAfter(
+  { minutes, roomSum }: Pick<NetworkMetrics, 'minutes' | 'roomSum'>,
+  atMs: number,
+  everyMs: number,
+  nowMs: number,
+): Metrics {
+  const next = minutes.find((minute) => minute.gauges !== null && minute.atMs > atMs)
+
+  // Any room of that minute would have reported again by then.
+  const isTooLate = (next?.atMs ?? nowMs) > atMs + MINUTE_MS + roomLifetimeMs(everyMs)
+  return isTooLate ? {} : (next?.gauges ?? roomSum)
+}
+
+/**
+ * Returns a point of the history chart for each minute since the first report. Traffic is a moving
+ * average over one period, and appears when it is reported.
  *
  * The stored gauges count a peer once for each of its rooms. We estimate the number of distinct
  * peers by multiplying that count by the current `peersPerMember` ratio.
- *
- * Gauges are stored only together with counts, so they can be a period old. The last point uses the
- * current gauges instead, so that it agrees with the rest of the response.
  */
 function buildHistory(
-  { minutes, roomSum }: NetworkMetrics,
+  network: NetworkMetrics,
   peersPerMember: number,
   everyMs: number,
   nowMs: number,
 ): HistoryPoint[] {
-  const sampled = minutes.filter(({ gauges }) => gauges !== null)
+  const { minutes } = network
   const averagingMs = periodInWholeMinutesMs(everyMs)
 
-  const [first] = sampled
+  const first = minutes.find(({ gauges }) => gauges !== null)
   if (first === undefined) {
     return []
   }
 
   const points: HistoryPoint[] = []
   for (let atMs = first.atMs; atMs <= nowMs; atMs += MINUTE_MS) {
-    // A minute without gauges uses the latest earlier ones, unless their rooms would have expired.
-    const stored = minutesInWindow(sampled, atMs, roomLifetimeMs(everyMs)).at(-1)?.gauges ?? {}
-    const isCurrentMinute = atMs + MINUTE_MS > nowMs
-    const gauges = isCurrentMinute ? roomSum : stored
-
+    const gauges = findGaugesAfter(network, atMs, everyMs, nowMs)
     const averaged = minutesInWindow(minutes, atMs, averagingMs)
     const counts = sumMetrics(averaged.map((minute) => minute.counts))
 

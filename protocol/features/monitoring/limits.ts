@@ -2,12 +2,21 @@
 // `everyMs` is the reporting period.
 
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../core/base/units.ts'
+import { isLiveView } from '../../core/edge/report-period.ts'
 
+/** A client without news reports only once in this many periods. */
+export const HEARTBEAT_PERIODS = 6
+/** Timers and networks are not punctual, so this fraction of a period counts as a whole one. */
+export const FULL_PERIOD = 0.8
+/** This many unreported messages are news, so the metrics of a busy room stay current. */
+export const NEWS_MESSAGES_MIN = 100
+/** Besides its periodic reports, a client may send one per period, or this many in a burst. */
+export const EXTRA_REPORTS_BURST = 3
 /**
- * A client without links or messages reports less often, so that it rarely wakes a room in which it
- * is alone. This is its reporting interval, in periods.
+ * Joins within this time after a summary wait for the room's first event after it. That needs no
+ * timer, which would keep the room awake, because a newcomer sends its first report just then.
  */
-export const REPORT_SILENT_PERIODS = 3
+export const JOIN_WINDOW_MS = 30_000
 /** Maximum number of links per report, which is also the default size of the connection pool. */
 export const REPORT_LINKS_MAX = 24
 /** Maximum number of trace spans per report. Further sampled messages are not traced. */
@@ -18,6 +27,8 @@ export const REPORT_SPANS_MAX = 16
  * through a relay.
  */
 export const ROUND_TRIP_HEALTHY_MS = 300
+/** The longest round trip of a link that is only degraded. */
+export const ROUND_TRIP_DEGRADED_MS = 1_500
 /** The highest loss rate of a healthy link. */
 export const LOSS_HEALTHY = 0.05
 /** A few messages wait whenever a peer reconnects, so fewer than this are not a backlog. */
@@ -25,14 +36,13 @@ export const BACKLOG_MIN = 10
 
 /**
  * A room that stops reporting, for example after a crash, is removed from the metrics after this
- * time. A quiet room may report only every `REPORT_SILENT_PERIODS`. We wait for two such intervals,
- * in case one report is lost, and for one more period, in case the next is late.
+ * time. It is one period longer than the time between two heartbeats.
  */
 export const roomLifetimeMs = (everyMs: number) =>
-  Math.max(MINUTE_MS, (2 * REPORT_SILENT_PERIODS + 1) * everyMs)
+  Math.max(MINUTE_MS, (HEARTBEAT_PERIODS + 1) * everyMs)
 
 /**
- * Rounds the period to whole minutes. Counts arrive only once per period, so a chart with a point
+ * Rounds the period to whole minutes. Counts arrive about once per period, so a chart with a point
  * for each minute averages them over this time.
  */
 export const periodInWholeMinutesMs = (everyMs: number) =>
@@ -63,3 +73,7 @@ export const RANGES = {
   year: { stepMs: DAY_MS, points: 365 },
 } as const
 export type RangeName = keyof typeof RANGES
+
+/** How long a quiet client may keep its counts and measurements to itself. */
+export const quietReportMs = (everyMs: number) =>
+  isLiveView(everyMs) ? everyMs : HEARTBEAT_PERIODS * everyMs

@@ -1,6 +1,5 @@
 // Remembers what each member of a room last said about itself, and limits how often it may do so. A
-// member sends a report once per period, and its condition only if something is wrong or has
-// changed.
+// member sends its condition only if something is wrong or has changed.
 //
 // A room loses its memory when it hibernates, except for a small attachment on each socket. This
 // state is therefore kept there, as one note per socket. The room's own state has no other place,
@@ -13,13 +12,15 @@ import { LINK_QUEUE_MESSAGES_MAX } from '../../core/link/limits.ts'
 import { NOTE_LENGTH_MAX } from '../../rooms/server/limits.ts'
 import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
 import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
-import { roomLifetimeMs } from './limits.ts'
+import { EXTRA_REPORTS_BURST, roomLifetimeMs } from './limits.ts'
 import { type MemberLink, packMemberLink } from './links.ts'
 import type { PeerFacts } from './room-detail.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
 
 interface LastReport {
   readonly atMs: number
+  /** The token bucket for the member's reports, as the time at which it is full again. */
+  readonly paidUntilMs: number
   /** True if all of the member's cryptography uses native implementations. */
   readonly native: boolean
   /** The sum of all reports since the member joined. */
@@ -45,8 +46,14 @@ type LostPeer = readonly [id: string, untilMs: number]
 export interface RoomState {
   /** When the room last sent a summary. */
   reportedAtMs: number
-  /** When a summary last included `counts`. */
-  countsSentAtMs: number
+  /** When a summary was last due, as opposed to caused by a change of members or of their health. */
+  claimedAtMs: number
+  /** When a summary last included a sample of the links in its counts. */
+  sampledAtMs: number
+  /** When a refusal or a failed delivery last caused a summary. */
+  failedAtMs: number
+  /** Set while the room has something that should not wait for the next heartbeat. */
+  hasNews?: true | undefined
   /** True once every member has reported. The room then sends one summary ahead of time. */
   wasComplete: boolean
   /** Set while a member is waiting for the next summary to list it. */
@@ -85,11 +92,14 @@ export function encodeNote(note: Note): string {
 }
 
 /**
- * A client's report is dropped if less than this fraction of the reporting period has passed since
- * its previous report. Honest clients wait at least 0.75 periods.
+ * The rate limit for a member's reports. It covers a periodic and an extra report in each period,
+ * the last report of a visit, and reports that were sent apart but arrive together.
  */
-const REPORT_INTERVAL_MIN_PERIODS = 0.5
-/** A client's links and condition are dropped if it has not repeated them for this many periods. */
+const reportRate = (periodMs: number) => ({
+  perSecond: 2_000 / periodMs,
+  burst: 2 * EXTRA_REPORTS_BURST,
+})
+/** A client's condition is dropped if it has not repeated it for this many periods. */
 const STALE_AFTER_PERIODS = 3
 /** A client can lie, so each of its queues counts as at most ten full links. */
 const QUEUE_DEPTH_MAX = 10 * LINK_QUEUE_MESSAGES_MAX
@@ -131,7 +141,7 @@ export class MemberReports {
   }
 
   /**
-   * Returns false if the report arrived too soon after the previous one. `outsideLinks` are the
+   * Returns false if the member has exceeded its rate limit. `outsideLinks` are the
    * member's links to peers that are not in this room.
    */
   recordReport(
@@ -141,8 +151,13 @@ export class MemberReports {
     nowMs: number,
   ): boolean {
     const previous = this.#reports.get(address)
-    const intervalMinMs = this.#periodMs * REPORT_INTERVAL_MIN_PERIODS
-    if (previous !== undefined && nowMs - previous.atMs < intervalMinMs) {
+    const rateLimit = take(
+      previous?.paidUntilMs ?? FULL_BUCKET,
+      reportRate(this.#periodMs),
+      1,
+      nowMs,
+    )
+    if (!rateLimit.ok) {
       return false
     }
 
@@ -153,7 +168,8 @@ export class MemberReports {
       addMetric(traffic, name, counts?.[name] ?? 0)
     }
 
-    const latest = { atMs: nowMs, native, traffic, links: report.links.map(packMemberLink) }
+    const links = report.links.map(packMemberLink)
+    const latest = { atMs: nowMs, paidUntilMs: rateLimit.paidUntilMs, native, traffic, links }
     this.#reports.set(address, outsideLinks === undefined ? latest : { ...latest, outsideLinks })
     return true
   }
@@ -187,7 +203,8 @@ export class MemberReports {
   /** Returns a member's last report, unless it is stale. */
   currentReport(address: number, nowMs: number): LastReport | undefined {
     const report = this.#reports.get(address)
-    return report === undefined || this.#isStale(report.atMs, nowMs) ? undefined : report
+    const isCurrent = report !== undefined && nowMs - report.atMs <= roomLifetimeMs(this.#periodMs)
+    return isCurrent ? report : undefined
   }
 
   /**
@@ -219,7 +236,7 @@ export class MemberReports {
     return take(paidUntilMs, { perSecond, burst: 2 * burst }, 1, nowMs)
   }
 
-  /** Returns true if something that a member sent at this time should have been repeated by now. */
+  /** Returns true if a condition that was sent at this time should have been repeated by now. */
   #isStale(atMs: number, nowMs: number): boolean {
     return nowMs - atMs > this.#periodMs * STALE_AFTER_PERIODS
   }

@@ -1,9 +1,10 @@
 // Collects a room's metrics, and decides when the room sends its summary to the metrics service. It
-// sends one whenever its members change, and otherwise at its first event after a reporting period
-// has passed. Joins that follow each other closely share a summary.
+// sends one whenever its members change. If it has other news, it sends one at its first event
+// after a reporting period has passed. Joins that follow each other closely share a summary.
 
 import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
+import { isLiveView } from '../../core/edge/report-period.ts'
 import { peerIdText } from '../../core/identity/peer-id.ts'
 import {
   type ClientCountName,
@@ -13,7 +14,13 @@ import {
 } from './client-report.ts'
 import type { Condition } from './condition.ts'
 import { healthWindowMs } from './health.ts'
-import { roomLifetimeMs } from './limits.ts'
+import {
+  FULL_PERIOD,
+  HEARTBEAT_PERIODS,
+  JOIN_WINDOW_MS,
+  NEWS_MESSAGES_MIN,
+  roomLifetimeMs,
+} from './limits.ts'
 import { groupLinkMetrics, linkMetrics, mergeLinks } from './links.ts'
 import {
   type ConditionOutcome,
@@ -21,6 +28,7 @@ import {
   type Note,
   type RoomState,
 } from './member-reports.ts'
+import { readMetric } from './metrics.ts'
 import type {
   ListedLink,
   OutsideLink,
@@ -35,11 +43,6 @@ import type { ReportedOutsideLink } from './telemetry.ts'
 export const LISTED_MEMBERS_MAX = 2_000
 /** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
 const LOST_PEERS_MAX = 32
-/**
- * Joins within this time after a summary wait for the room's first event after it. That needs no
- * timer, which would keep the room awake, because members send their first report within a minute.
- */
-const JOIN_WINDOW_MS = 30_000
 /** Up to this size, a room reports each join at once. */
 const SMALL_ROOM_MAX = 2
 
@@ -52,7 +55,14 @@ export class RoomMonitor {
    * `reportedAtMs` is the time of the last summary. `wasComplete` is set once all members have
    * reported, and cleared when fewer than two are left.
    */
-  #state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
+  #state: RoomState = {
+    reportedAtMs: 0,
+    claimedAtMs: 0,
+    sampledAtMs: 0,
+    failedAtMs: 0,
+    wasComplete: false,
+    counts: {},
+  }
   /** Increases with each note that contains `#state`. */
   #stateVersion = 0
 
@@ -93,7 +103,21 @@ export class RoomMonitor {
     addMetric(this.#state.counts, name, amount)
   }
 
-  /** Records a member's report. Returns false if it arrived too soon after the previous one. */
+  /**
+   * Counts a refusal or a failed delivery. No event may follow it, so the first one in a period
+   * makes a summary due at once.
+   */
+  countFailure(name: string, amount: number, nowMs: number): void {
+    this.count(name, amount)
+    this.#state.hasNews = true
+
+    if (nowMs - this.#state.failedAtMs >= this.#periodMs) {
+      this.#state.failedAtMs = nowMs
+      this.#state.reportedAtMs = 0
+    }
+  }
+
+  /** Records a member's report. Returns false if the member has exceeded its rate limit. */
   receive(
     address: number,
     region: RegionName,
@@ -105,6 +129,10 @@ export class RoomMonitor {
     const isAccepted = this.#reports.recordReport(address, report, keptOutsideLinks, nowMs)
     if (isAccepted) {
       addClientCounts(this.#state.counts, report, region)
+    }
+
+    if (isAccepted && !report.isRoutine) {
+      this.#state.hasNews = true
     }
 
     return isAccepted
@@ -125,6 +153,7 @@ export class RoomMonitor {
     nowMs: number,
   ): void {
     this.#reports.forget(member.address)
+    this.#state.hasNews = true // The summary of a departure completes the totals of that visit.
 
     const id = peerIdText(member.peer)
     const lost = (this.#state.lost ?? []).filter(
@@ -146,8 +175,7 @@ export class RoomMonitor {
    * `claimDueSummary` will ask for it later.
    */
   recordJoin(memberCount: number, nowMs: number): boolean {
-    // A period that is shorter than the window asks for a live view, as in development.
-    const mayWait = memberCount > SMALL_ROOM_MAX && this.#periodMs > JOIN_WINDOW_MS
+    const mayWait = memberCount > SMALL_ROOM_MAX && !isLiveView(this.#periodMs)
     if (!mayWait || nowMs - this.#state.reportedAtMs >= JOIN_WINDOW_MS) {
       return true
     }
@@ -161,8 +189,15 @@ export class RoomMonitor {
    * the caller must then send one.
    */
   claimDueSummary(memberCount: number, nowMs: number): boolean {
-    const intervalMs = this.#state.hasUnlistedJoin ? JOIN_WINDOW_MS : this.#periodMs
-    const isPeriodOver = memberCount > 0 && nowMs - this.#state.reportedAtMs >= intervalMs
+    const { reportedAtMs, claimedAtMs, hasUnlistedJoin, counts } = this.#state
+    const isBusy = (counts.messages ?? 0) >= NEWS_MESSAGES_MIN
+    const hasNews = this.#state.hasNews || hasUnlistedJoin || isBusy || isLiveView(this.#periodMs)
+    const intervalMs = hasUnlistedJoin ? JOIN_WINDOW_MS : FULL_PERIOD * this.#periodMs
+    const isNewsDue = hasNews && nowMs - reportedAtMs >= intervalMs
+
+    // The service drops a summary if whoever caused it has no allowance left. Such summaries must
+    // not take the place of all others, or the room would drop out of the metrics.
+    const isOverdue = nowMs - claimedAtMs >= HEARTBEAT_PERIODS * this.#periodMs
 
     // A new room's links are known once all members have reported. We show them without delay.
     const isComplete = memberCount > 1 && this.#reports.reporterCount === memberCount
@@ -171,8 +206,10 @@ export class RoomMonitor {
       this.#state.wasComplete = true
     }
 
-    const isDue = isPeriodOver || isFirstFullSummary
+    const isDue = memberCount > 0 && (isNewsDue || isOverdue || isFirstFullSummary)
     if (isDue) {
+      this.#state.hasNews = true
+      this.#state.claimedAtMs = nowMs
       this.#state.reportedAtMs = nowMs
     }
 
@@ -191,14 +228,21 @@ export class RoomMonitor {
     const queueGauges = sumQueues(members, this.#reports, nowMs)
     const gauges = isEmpty ? undefined : { ...linkGauges, ...groupGauges, ...queueGauges, size }
 
-    // Counts make the service write a second row, so they are sent only once per period. An empty
-    // room has no note in which to keep them, so it must send them now.
-    const areCountsDue = isEmpty || nowMs - this.#state.countsSentAtMs >= this.#periodMs
+    // The history gets at most one sample of the links for each period.
+    const isSampleOld = nowMs - this.#state.sampledAtMs >= FULL_PERIOD * this.#periodMs
+    const isSampleDue = isSampleOld && readMetric(linkGauges, 'links') > 0
+    if (isSampleDue) {
+      addMetrics(this.#state.counts, linkGauges)
+      this.#state.sampledAtMs = nowMs
+    }
 
-    // Counts add up over time. They include one sample of the link gauges for each period.
-    const counts = areCountsDue ? addMetrics(this.#takeCounts(nowMs), linkGauges) : undefined
+    // Counts make the service write a second row, so a mere join goes without them. An empty room
+    // has no note in which to keep them, so it must send them now.
+    const areCountsDue = this.#state.hasNews || isSampleDue || isEmpty || isLiveView(this.#periodMs)
+    const counts = areCountsDue ? this.#takeCounts() : undefined
 
     this.#state.reportedAtMs = nowMs
+    this.#state.hasNews = undefined
     this.#state.hasUnlistedJoin = undefined
 
     // A room that has shrunk this far counts as new again in `claimDueSummary`.
@@ -209,11 +253,10 @@ export class RoomMonitor {
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#periodMs) }
   }
 
-  #takeCounts(nowMs: number): Metrics {
+  #takeCounts(): Metrics | undefined {
     const { counts } = this.#state
     this.#state.counts = {}
-    this.#state.countsSentAtMs = nowMs
-    return counts
+    return Object.keys(counts).length > 0 ? counts : undefined
   }
 
   #buildDetail(members: readonly MonitoredMember[], nowMs: number): RoomDetail {
@@ -349,7 +392,8 @@ const DECISION_MS_MAX = 60_000
 /** The time that a link spent on one path is capped at a day. */
 const PATH_SECONDS_MAX = 86_400
 /** A report contributes at most this much online or offline time, and events of each kind. */
-const REPORT_TIME_MAX_MS = 900_000
+const REPORT_TIME_MAX_MS = 3_600_000
+const REPORT_OFFLINE_MAX_MS = 900_000
 const REPORT_EVENTS_MAX = 20
 
 export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
@@ -365,7 +409,7 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
 
   // `watchedMs` is the time that the report covers.
   const watchedMs = cappedCount(counts, 'watchedMs', REPORT_TIME_MAX_MS)
-  const offlineMs = Math.min(watchedMs, counts.offlineMs ?? 0)
+  const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs', REPORT_OFFLINE_MAX_MS))
   addMetric(sum, `watchedMs ${region}`, watchedMs)
   addMetric(sum, `offlineMs ${region}`, offlineMs)
   addMetric(sum, `interrupted ${region}`, offlineMs > 0 ? 1 : 0)

@@ -3,7 +3,7 @@
 
 import { type Metrics, sumMetrics } from '../../core/edge/metrics.ts'
 import { evaluateGoals } from './goals.ts'
-import { periodInWholeMinutesMs, RANGES, type RangeName } from './limits.ts'
+import { RANGES, type RangeName } from './limits.ts'
 import {
   computeRates,
   fractionOrNull,
@@ -36,48 +36,48 @@ export interface RangeData {
   readonly steps: ReadonlyMap<number, Metrics>
   /** How many peers are in rooms now. */
   readonly peers: number
+  /** For a range of minutes, the peers that were in rooms at the end of each. */
+  readonly peersByStep: readonly number[] | undefined
 }
 
-/** `everyMs` is how often clients report. */
-export function rangeView(
-  { range, fromMs, steps, peers }: RangeData,
-  everyMs: number,
-  nowMs: number,
-) {
+/** Sparse requests are sampled, and quiet clients report late. */
+const ESTIMATED_FIELDS = [
+  'requests',
+  'errors',
+  'clients',
+  'availability',
+  'loss',
+  'linkRttMs',
+  'direct',
+]
+
+export function rangeView({ range, fromMs, steps, peers, peersByStep }: RangeData, nowMs: number) {
   const { stepMs, points: stepCount } = RANGES[range]
   const stepCounts = Array.from({ length: stepCount }, (_, step) => {
     return steps.get(fromMs + step * stepMs) ?? {}
   })
-  const averageClients = computeAverageClients(stepCounts, stepMs, everyMs)
 
   const points = stepCounts.map((counts, step) => {
     const atMs = fromMs + step * stepMs
 
+    // Clients report how long they have been running, but too rarely for steps of a minute.
+    const averageClients = peersByStep?.[step] ?? readMetric(counts, 'watchedMs') / stepMs
+
     // Many reports for the current step have yet to arrive, so its average would be too low. We
     // show the number of peers that are in rooms now instead.
     const isCurrentStep = atMs + stepMs > nowMs
-    const clients = isCurrentStep ? peers : (averageClients[step] ?? 0)
+    const clients = isCurrentStep ? peers : averageClients
     return { atMs, clients, ...summarizeStep(counts) }
   })
 
   const total = sumMetrics(steps.values())
-  return { stepMs, points, goals: evaluateGoals(total), ...summarizeDetails(total) }
-}
-
-/**
- * Returns the average number of clients in each step. Each client reports how long it has been
- * running (`watchedMs`), so we divide the sum of those times by the length of a window. Clients
- * report only every `everyMs`, so that window may have to span several steps.
- */
-function computeAverageClients(stepCounts: readonly Metrics[], stepMs: number, everyMs: number) {
-  const windowSteps = Math.ceil(periodInWholeMinutesMs(everyMs) / stepMs)
-  const watchedMsByStep = stepCounts.map((counts) => readMetric(counts, 'watchedMs'))
-
-  return watchedMsByStep.map((_, step) => {
-    const inWindow = watchedMsByStep.slice(Math.max(0, step + 1 - windowSteps), step + 1)
-    const watchedMs = inWindow.reduce((sum, ms) => sum + ms)
-    return watchedMs / (inWindow.length * stepMs)
-  })
+  return {
+    stepMs,
+    estimated: ESTIMATED_FIELDS,
+    points,
+    goals: evaluateGoals(total),
+    ...summarizeDetails(total),
+  }
 }
 
 function summarizeStep(metrics: Metrics) {

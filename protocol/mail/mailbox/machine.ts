@@ -23,6 +23,7 @@ import type { MailRefusal } from '../put-request.ts'
 import { CURSOR_CODEC, OwnerConnection, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex } from './envelope-index.ts'
 import { MAILBOX_FULL_RETRY_MS, MAILBOX_PAGE_ENVELOPES_MAX } from './limits.ts'
+import type { MailboxTotals } from './monitor.ts'
 import {
   allowedTtlMs,
   checkSizes,
@@ -186,6 +187,13 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   stats(nowMs: number): Amount {
     this.#retireExpired(nowMs)
     return this.#index.usage.total
+  }
+
+  totals(nowMs: number): MailboxTotals {
+    const byPriority = PRIORITIES.map((priority) => this.#counts[`acknowledged ${priority}`] ?? 0)
+    const acknowledged = byPriority.reduce((sum, count) => sum + count)
+
+    return { waiting: this.stats(nowMs).envelopes + this.#awaitingDeletion.size, acknowledged }
   }
 
   /**

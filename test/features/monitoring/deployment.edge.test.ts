@@ -79,3 +79,30 @@ it('history: ends with the current number of peers in all networks, instead of a
 
   expect((await service.deployment('hour', nowMs - HOUR_MS)).points.at(-1)?.clients).toBe(0)
 })
+
+it('drops reports beyond an allowance without a timer, says so, and keeps removals and errors', async () => {
+  vi.useFakeTimers({ toFake: ['Date'], now: Date.UTC(2043, 0, 1) })
+  const payer = 7
+  const report = (name: string, gauges?: { size: number }) =>
+    service.report({ kind: 'mailbox', network: 'spent', name }, { gauges }, payer)
+  const health = async () => (await service.status('spent')).health
+
+  await report('early', { size: 1 })
+  expect(await health()).toMatchObject({ incomplete: false })
+
+  // Every report is now sampled, and so counts as seventeen rows.
+  using _random = vi.spyOn(Math, 'random').mockReturnValue(0)
+  for (let sent = 0; sent < 60; sent++) {
+    await report('early', { size: 1 })
+  }
+
+  // A pending timer would hold up the eviction.
+  await report('late', { size: 1 })
+  await evictDurableObject(metricsObject())
+  expect(await health()).toMatchObject({ incomplete: true, mail: { mailboxes: 1 } })
+
+  await report('early')
+  await service.reportIsolate({ 'requests weur': 1, 'errors weur': 1 }, [], payer)
+  expect((await health()).mail.mailboxes).toBe(0)
+  expect((await service.deployment('hour')).regions).toMatchObject([{ errors: 1 }])
+})

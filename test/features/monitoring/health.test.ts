@@ -81,11 +81,11 @@ it('network health: counts a peer that is in several rooms once, using whichever
   expect([peers, regions]).toEqual([4, { wnam: 1, enam: 1, weur: 1, unknown: 1 }])
 })
 
-it('averages counts over the period, and carries gauges forward until their rooms would have expired', () => {
+it('averages counts over the period, and takes the gauges of each minute from the next sample', () => {
   const minutes = [0, 3].map((minute) => {
     return { atMs: minute * MINUTE_MS, counts: { messages: 30 }, gauges: { size: 2, sources: 1 } }
   })
   const { history } = computeHealth({ ...EMPTY, minutes }, 3 * MINUTE_MS, 24 * MINUTE_MS)
   expect(history.slice(0, 7).map(({ messages }) => messages)).toEqual([10, 10, 10, 10, 10, 10, 0])
-  expect(history.map(({ peers }) => peers)).toEqual([...Array(24).fill(2), 0])
+  expect(history.map(({ peers }) => peers)).toEqual([2, 2, 2, ...Array(22).fill(0)])
 })

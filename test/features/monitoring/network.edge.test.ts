@@ -184,7 +184,7 @@ describe('hibernation, with the default reporting interval', () => {
     }
   })
 
-  it('ends the history with the current peers and links, although the room has sent no counts since its first join', async () => {
+  it('ends the history with the current peers and links', async () => {
     const network = 'charted'
     const { say } = await pair(network)
     say()
@@ -269,7 +269,7 @@ describe('a room with a hostile member', () => {
       a.sendBytes(encodeFeatureMessage({ feature: 'network', bytes: Uint8Array.of(9, 9) }))
 
       const clock = freezeClock()
-      for (let times = 0; times < 10; times++) {
+      for (let times = 0; times < 15; times++) {
         report(a)
       }
 

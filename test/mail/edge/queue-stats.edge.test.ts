@@ -179,7 +179,7 @@ describe('GET /network/queue/stats', () => {
 })
 
 describe('cost of mailbox statistics', () => {
-  it('the metrics service writes one row per envelope if the owner is connected, and two otherwise', async () => {
+  it('the metrics service writes two rows for an envelope that waits, and one for a visit in which none does', async () => {
     freezeClock()
     const owner = await newOwner('priced')
     await allows(owner)
@@ -198,8 +198,14 @@ describe('cost of mailbox statistics', () => {
     }
     await acknowledge(1)
     expect((await rows()).statements).toBe(2)
-    await put(owner, await contactPut(owner))
-    await acknowledge(2)
+
+    for (let sent = 0; sent < 3; sent++) {
+      await put(owner, await contactPut(owner))
+      socket.send({ kind: 'ack', ids: [(await socket.next('envelope')).id] })
+    }
+
+    socket.close()
+    await reaches('priced', { total: { depth: 0, accepted: 4, acknowledged: 4 } })
     expect((await rows()).statements).toBe(1)
   })
 

@@ -76,7 +76,7 @@ describe('cost estimates for each kind of write', () => {
     it(`cover at least what is actually written: ${name}`, () => expectPaid(attack))
   }
 
-  // Metrics are saved on timers, so their rows can be written during any later attack. They are
+  // Metrics are reported late, so their rows can be written during any later attack. They are
   // therefore checked in the total.
   it('cover, in total, the rows that the metrics add as well', async () => {
     const { rowsWritten, rowsToday } = await used()
@@ -178,7 +178,7 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
   expect(rowsWritten + restOfDay).toBeLessThanOrEqual(10_000)
 })
 
-it('writes about one row per minute while a client keeps joining rooms, and still counts peers correctly after hibernation', async () => {
+it('drops the reports of a client that keeps joining rooms, and still counts the other peers after hibernation', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
   await avoidMidnight(edge)
   const url = edge.urlFrom('203.0.113.7')
@@ -193,8 +193,7 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
   const early = await openSocket(url, '/v1/rooms/early')
   await pester(edge, url, 1, 20)
 
-  // Within three minutes, the edge may save its metrics four times, add two rows of history, and
-  // write one hourly rollup.
+  // Within three minutes, the edge may record the drops, save alerts, and write one hourly rollup.
   expect(await pester(edge, url, 3, 5)).toBeLessThanOrEqual(8)
   const late = [
     await openSocket(url, '/v1/rooms/late'),
@@ -202,7 +201,7 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
   ]
   const count = await peers()
   expect([early, ...late].filter(({ readyState }) => readyState !== WebSocket.OPEN)).toEqual([])
-  expect(count).toBe(3)
+  expect(count).toBe(2)
 
   for (const socket of [early, ...late]) {
     socket.close()

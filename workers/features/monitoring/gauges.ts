@@ -29,6 +29,10 @@ const GAUGES: Readonly<Record<string, Gauge>> = {
         value: status === health.status ? 1 : 0,
       })),
   },
+  waypost_network_incomplete: {
+    help: '1 if the edge has recently dropped reports, so that the other gauges may be off.',
+    read: ({ health }) => (health.incomplete ? 1 : 0),
+  },
   waypost_network_peers: {
     help: 'Distinct peers in rooms.',
     read: ({ health }) => health.peers,
@@ -55,12 +59,12 @@ const GAUGES: Readonly<Record<string, Gauge>> = {
       PRIORITIES.map((priority) => ({ labels: { priority }, value: queues.queueDepth[priority] })),
   },
   waypost_network_consensus_seconds: {
-    help: 'Mean time from a proposal to its decision, if there were any recently.',
+    help: 'Estimated mean time from a proposal to its decision, if there were any recently.',
     read: ({ health: { consensus } }) =>
       consensus.meanDecisionMs === null ? [] : consensus.meanDecisionMs / 1_000,
   },
   waypost_network_consensus_participation: {
-    help: 'Fraction of the online voters that voted on recent decisions, if there were any.',
+    help: 'Estimated fraction of the online voters that voted on recent decisions, if there were any.',
     read: ({ health }) => health.consensus.participation ?? [],
   },
   waypost_network_mailboxes: {

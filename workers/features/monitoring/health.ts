@@ -4,6 +4,7 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { chargedNetwork } from '../../../protocol/core/edge/budget/budget.ts'
 import { REGIONS } from '../../../protocol/core/edge/regions.ts'
 import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
+import { ENVELOPES_PER_REPORT } from '../../../protocol/mail/mailbox/monitor.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../../protocol/mail/put-request.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
@@ -12,7 +13,7 @@ import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 
 export const region = s.oneOf([...REGIONS, 'unknown'])
 export const rttMs = s.nullable(
-  s.described('Round-trip time, or null if no peer has reported it', s.count),
+  s.described('Round-trip time as last reported, or null if no peer has reported it', s.count),
 )
 const refusals = s.described('Counts of the most frequent refusal codes', s.record(s.count))
 
@@ -31,6 +32,15 @@ const Health = s.object(
       'Some rooms are too large to list all their members, so `peers` may count a peer twice',
       s.flag,
     ),
+    incomplete: s.described(
+      'The edge has recently dropped reports of an address that had used up its daily allowance, in this network or another. Any figure may then be off',
+      s.flag,
+    ),
+    estimated: s.described(
+      'The fields that are estimates, because quiet peers report late',
+      s.list(s.text()),
+    ),
+    quietReportMs: s.described('How often a peer reports if it has no news', s.ms),
     status: s.oneOf(HEALTH_STATUSES),
     reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
     peers: s.described('Distinct peers in all rooms', s.count),
@@ -128,11 +138,15 @@ const Health = s.object(
   'NetworkHealth',
 )
 
+const laggingCount = s.described(
+  `A lower bound. While its owner is connected, a mailbox reports every ${ENVELOPES_PER_REPORT} messages`,
+  s.count,
+)
 const messageCounts = {
   depth: s.count,
-  accepted: s.count,
-  delivered: s.count,
-  acknowledged: s.count,
+  accepted: laggingCount,
+  delivered: laggingCount,
+  acknowledged: laggingCount,
   expired: s.count,
 }
 const MailStats = s.object({
@@ -166,6 +180,7 @@ const QueueStats = s.object(
     network: s.networkName,
     ...backlog,
     mail: MailStats,
+    estimated: s.described('The counts within `mail` that are lower bounds', s.list(s.text())),
   },
   'QueueStats',
 )
@@ -220,6 +235,7 @@ async function queueStats(c: EdgeContext): Promise<Response> {
   const body: s.TypeOf<typeof QueueStats> = {
     network,
     ...queues,
+    estimated: ['accepted', 'delivered', 'acknowledged'],
     mail: { ...queues.mail, staleMsMax: queues.mail.staleMsMax + cacheLifetimeMs(c) },
   }
 

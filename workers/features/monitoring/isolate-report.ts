@@ -4,13 +4,20 @@
 // An isolate may be evicted after any request. The first request that has something to report
 // therefore stays alive for a while through `waitUntil`, and then flushes all that has been
 // collected. No response waits for that.
+//
+// While traffic is sparse, that would add a call and a row to nearly every request. So a report
+// with nothing but a few successful requests is sent only now and then, and stands for the others.
 
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { addMetric } from '../../../protocol/core/edge/metrics.ts'
-import { type ReportSettings, reportEveryMs } from '../../../protocol/core/edge/report-period.ts'
+import {
+  isLiveView,
+  type ReportSettings,
+  reportEveryMs,
+} from '../../../protocol/core/edge/report-period.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import type { RaisedAlert } from '../../../protocol/features/monitoring/alerts.ts'
 import {
@@ -18,7 +25,7 @@ import {
   type AttemptKind,
   kindsByProvider,
 } from '../../../protocol/features/monitoring/attempts.ts'
-import { addRoundTrip } from '../../../protocol/features/monitoring/metrics.ts'
+import { addRoundTrip, readMetric } from '../../../protocol/features/monitoring/metrics.ts'
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
 import { getAddressPayer } from '../../core/budget.ts'
 import type { Env, Exchange } from '../../core/feature.ts'
@@ -35,6 +42,8 @@ import { getCfProperties, getRequestRegion } from '../../routing/region.ts'
 export const FLUSH_AFTER_MS = 20_000
 /** If the reporting period is short, a report waits less, so that this many fit into it. */
 const FLUSHES_PER_PERIOD = 3
+/** On average, successful requests cause at most one report for this many. */
+const REQUESTS_PER_REPORT = 32
 /**
  * Matches /network/*, /health and /metrics. Requests to these paths are counted, but do not trigger
  * a report. If they did, merely monitoring an idle edge would write rows.
@@ -103,25 +112,47 @@ function scheduleFlush({ request, env, context }: Exchange): void {
     const payer = await getAddressPayer(request, env).catch(() => UNATTRIBUTED_PAYER)
 
     // Meanwhile, another timer or an operator's request may have sent the report.
-    if (pendingReport === report) {
-      await flushMetrics(env, payer)
+    if (pendingReport !== report) {
+      return
+    }
+
+    const weight = chooseSampleWeight(env)
+    if (Math.random() * weight < 1) {
+      await flushMetrics(env, payer, weight)
+    } else {
+      pendingReport = undefined
+      takeUnreportedCounts()
     }
   }
 
   context.waitUntil(sleep(waitMs).then(flush))
 }
 
+/** Returns how many reports the pending one stands for. Only one in that many is sent. */
+function chooseSampleWeight(env: Env): number {
+  const counts = getUnreportedCounts()
+  const hasOnlyRequests = Object.keys(counts).every((name) => name.startsWith('requests '))
+  if (!hasOnlyRequests || unreportedAttempts.length > 0 || isLiveView(reportPeriodMs(env))) {
+    return 1
+  }
+
+  return Math.ceil(REQUESTS_PER_REPORT / readMetric(counts, 'requests'))
+}
+
 /**
  * Sends the pending report immediately, if there is one. A failed report is not retried, because
  * the service may already have stored its counts.
  */
-export async function flushMetrics(env: Env, payer: Payer): Promise<void> {
+export async function flushMetrics(env: Env, payer: Payer, weight = 1): Promise<void> {
   if (pendingReport === undefined) {
     return
   }
 
   pendingReport = undefined
   const counts = takeUnreportedCounts()
+  for (const [name, count] of Object.entries(counts)) {
+    counts[name] = weight * count
+  }
 
   // The service answers with the pairs of providers and NAT types that rarely connect directly.
   // Without an answer we cannot tell whether that still holds, so clients try every attempt.

@@ -28,8 +28,11 @@ export const ALERT_URL = secret(
 
 const nullableNumber = s.nullable(s.decimal)
 const rates = {
-  requests: s.count,
-  errors: s.described('The fraction of requests that failed', nullableNumber),
+  requests: s.described('Estimated, because sparse successful requests are sampled', s.count),
+  errors: s.described(
+    'The failed requests, which are all counted, as a fraction of `requests`',
+    nullableNumber,
+  ),
   edgeRttMs: s.described('p95 of the round trip between clients and Cloudflare', nullableNumber),
   availability: s.described(
     "The fraction of the clients' time during which an edge was reachable",
@@ -45,13 +48,17 @@ const causes = s.list(s.object({ name: s.text(), count: s.count }))
 const DeploymentMetrics = s.object(
   {
     stepMs: s.ms,
+    estimated: s.described(
+      'The fields of `points` and `regions` that are estimates, as are the goals that use them',
+      s.list(s.text()),
+    ),
     points: s.list(
       s.object({
         atMs: s.ms,
         ...rates,
         refused: s.count,
         clients: s.described(
-          'Average number of clients in rooms, or the current number if the step is not over yet',
+          'Estimated number of clients in rooms, or the current number if the step is not over yet',
           s.decimal,
         ),
         joins: s.described('New sockets', s.count),

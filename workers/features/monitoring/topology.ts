@@ -88,7 +88,7 @@ const peerFacts = {
   ),
   traffic: s.optional(
     s.described(
-      'Messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`. A voter also has `ballots` and `votes`, and a proposer `decisions` and `decisionMs`',
+      'Lower bounds, as of the last report: messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`. A voter also has `ballots` and `votes`, and a proposer `decisions` and `decisionMs`',
       s.record(s.count),
     ),
   ),

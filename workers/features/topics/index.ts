@@ -53,7 +53,7 @@ const Topic = s.object(
     name: s.text(),
     hasPassword: s.flag,
     size: s.described('Subscribers', s.count),
-    messagesPerSecond: s.described('Average rate between the last two reports', {
+    messagesPerSecond: s.described('Estimated rate between the last two reports', {
       type: 'number',
       minimum: 0,
     }),

@@ -94,7 +94,7 @@ export const PAYER_SHARE_MIN = 0.02
 export const REFILLS_PER_DAY = 2
 /**
  * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that,
- * the payer's reports are coalesced into one row per minute.
+ * the payer's reports are dropped.
  */
 export const METRICS_ALLOWANCE_ROWS = 1_000
 /**
@@ -108,8 +108,8 @@ export const ASSUMED_LIFETIME_DAYS = 180
  */
 export const PAYER_ACCOUNTS = 4_096
 /**
- * The payer that is charged for a metrics report if no particular client caused it. This payer gets
- * no free metrics rows.
+ * The payer that is charged for a metrics report if no particular client caused it. All such reports
+ * share one allowance.
  */
 export const UNATTRIBUTED_PAYER = -1
 /**

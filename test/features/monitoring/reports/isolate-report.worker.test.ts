@@ -18,7 +18,7 @@ it('sends a report whose timer is late, even if another request arrives meanwhil
   const handleRequest = () =>
     countExchange({
       request: new Request('https://edge.example/v1/time'),
-      response: new Response(),
+      response: new Response(null, { status: 503 }),
       env: { SERVICE_OBJECTS: { getByName: () => ({ run }) } } as never,
       context: { waitUntil: (promise) => work.push(promise) },
     })
@@ -34,6 +34,34 @@ it('sends a report whose timer is late, even if another request arrives meanwhil
   await vi.advanceTimersByTimeAsync(FLUSH_AFTER_MS)
   await Promise.all(work)
   expect(run).toHaveBeenCalledTimes(1)
+})
+
+it('sends one in 32 sparse successes with that weight, and every error as it is', async () => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+
+  using random = vi.spyOn(Math, 'random')
+  const reported: unknown[] = []
+  const run = async (_: string, [counts]: unknown[]) => void reported.push(counts)
+
+  for (const [index, status] of [...Array(32).fill(200), 503].entries()) {
+    const work: Promise<unknown>[] = []
+    random.mockReturnValue(Math.min(index, 31) / 32)
+    countExchange({
+      request: new Request('https://edge.example/v1/time'),
+      response: new Response(null, { status }),
+      env: { SERVICE_OBJECTS: { getByName: () => ({ run }) } } as never,
+      context: { waitUntil: (promise) => work.push(promise) },
+    })
+
+    await vi.advanceTimersByTimeAsync(FLUSH_AFTER_MS)
+    await Promise.all(work)
+  }
+
+  expect(reported).toMatchObject([
+    { 'requests unknown': 32 },
+    { 'requests unknown': 1, 'errors unknown': 1 },
+  ])
 })
 
 it('refuses a webhook URL that has a password but no username', () => {

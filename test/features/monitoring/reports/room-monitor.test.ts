@@ -60,20 +60,33 @@ function room(count: number) {
 }
 
 describe('reports to the metrics service', () => {
-  it('sends a report once per interval, and also as soon as all members have reported', () => {
+  it('sends a report as soon as all members have reported, and then once per interval if it has news', () => {
     const { watch, members, says } = room(2)
-    watch.takeSummary(members, EVERY_MS)
+    watch.takeSummary(members, 0)
     says(0, [link(1, true)])
-    expect(watch.claimDueSummary(2, EVERY_MS + 1)).toBe(false)
+    expect(watch.claimDueSummary(2, 1)).toBe(false)
     says(1, [link(0, true)])
-    expect([
-      watch.claimDueSummary(2, EVERY_MS + 2),
-      watch.claimDueSummary(2, 2 * EVERY_MS + 1),
-    ]).toEqual([true, false])
-    expect([
-      watch.claimDueSummary(2, 2 * EVERY_MS + 2),
-      watch.claimDueSummary(0, 9 * EVERY_MS),
-    ]).toEqual([true, false])
+    expect(watch.claimDueSummary(2, 2)).toBe(true)
+
+    watch.takeSummary(members, 2)
+    watch.receive(100, 'weur', { ...SILENT, isRoutine: true }, 2_000)
+    expect(watch.claimDueSummary(2, 2 * EVERY_MS)).toBe(false)
+
+    watch.takeSummary(members, 2 * EVERY_MS)
+    says(0, [], 2 * EVERY_MS)
+    expect([2.5, 3].map((at) => watch.claimDueSummary(2, at * EVERY_MS))).toEqual([false, true])
+    expect(watch.claimDueSummary(0, 9 * EVERY_MS)).toBe(false)
+  })
+
+  it('reports the first refusal in each interval at once', () => {
+    const { watch, members } = room(2)
+    const isDueAfterRefusal = (nowMs: number) => {
+      watch.takeSummary(members, nowMs)
+      watch.countFailure('refused room-full', 1, nowMs)
+      return watch.claimDueSummary(2, nowMs)
+    }
+
+    expect([1, 1.5, 2].map((at) => isDueAfterRefusal(at * EVERY_MS))).toEqual([true, false, true])
   })
 
   it('lets joins share a summary for 30 s, even if the room hibernates meanwhile', () => {
@@ -96,24 +109,18 @@ describe('reports to the metrics service', () => {
     expect(watch.recordJoin(10, 1)).toBe(true)
   })
 
-  it("includes the room's counts once per interval, and when the room becomes empty", () => {
+  it('keeps routine counts until a member leaves', () => {
     const { watch, members } = room(3)
-    const countsAt = (nowMs: number, present = members) => {
-      watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
-      return watch.takeSummary(present, nowMs).counts?.['delivered weur']
-    }
-    expect([countsAt(EVERY_MS), countsAt(EVERY_MS + 1), countsAt(2 * EVERY_MS)]).toEqual([
-      1,
-      undefined,
-      2,
-    ])
+    watch.receive(100, 'weur', { ...SILENT, isRoutine: true, delivered: 1 }, 0)
+    expect(watch.takeSummary(members, 1).counts).toBeUndefined()
 
-    expect(countsAt(2 * EVERY_MS + 1, [])).toBe(1)
+    watch.removeMember(member(0), 'left', 2)
+    expect(watch.takeSummary(members.slice(1), 2).counts).toEqual({ 'delivered weur': 1 })
     expect(watch.takeSummary([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
 
   it('restores the newest copy of its state after hibernation, whichever note comes first', () => {
-    const { watch, members } = room(2)
+    const { watch } = room(2)
     const saveAfterMessage = (address: number) => {
       watch.count('messages')
       return JSON.stringify(watch.createNoteWithRoomState(address))
@@ -126,7 +133,7 @@ describe('reports to the metrics service', () => {
         woken.restoreNote(100, JSON.parse(note))
       }
 
-      expect(woken.takeSummary(members, EVERY_MS).counts?.messages).toBe(2)
+      expect(woken.takeSummary([], EVERY_MS).counts?.messages).toBe(2)
     }
   })
 
@@ -165,12 +172,12 @@ describe('links', () => {
     expect(links()).toEqual([])
   })
 
-  it('drops a link when one of its members leaves, or after three intervals without a report', () => {
+  it('drops a link when one of its members leaves, or after seven intervals without a report', () => {
     const { watch, says, links } = room(2)
     says(0, [link(1, true)])
     says(1, [link(0, true)])
-    expect(links(1_000 + 3 * EVERY_MS)).toHaveLength(1)
-    expect(links(1_001 + 3 * EVERY_MS)).toEqual([])
+    expect(links(1_000 + 7 * EVERY_MS)).toHaveLength(1)
+    expect(links(1_001 + 7 * EVERY_MS)).toEqual([])
     says(0, [link(1, true)], 10 * EVERY_MS)
     watch.removeMember(member(0), 'left', 10 * EVERY_MS)
     expect(links(10 * EVERY_MS)).toEqual([])
@@ -272,7 +279,7 @@ it('joins the two ends of a link between groups, and marks one that only one end
 describe('reports from a member', () => {
   it('ignores reports that come too often', () => {
     const { says } = room(2)
-    expect(says(0, [], 1_000)).toBe(true)
+    expect(Array.from({ length: 6 }, () => says(0, [], 1_000))).not.toContain(false)
     expect(says(0, [], 1_000 + EVERY_MS / 2 - 1)).toBe(false)
     expect(says(1, [], 1_001)).toBe(true)
     expect(says(0, [], 1_000 + EVERY_MS / 2)).toBe(true)
