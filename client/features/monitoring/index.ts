@@ -7,6 +7,7 @@ import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import {
   type ClientCountName,
   type ClientCounts,
+  type ClientReport,
   COUNTED_ERRORS,
   encodeReport,
   pairRank,
@@ -330,13 +331,13 @@ class Reports {
     const observed = { links: [...links, ...outsideLinks], hasNews, everyMs: this.#everyMs }
     const kind = this.#getSchedule(room.name).decide(occasion, observed, nowMs())
     if (kind !== undefined) {
-      this.#send(assigned, { isRoutine: kind === 'routine' })
+      this.#send(assigned, { isRoutine: kind === 'routine', isHeartbeat: occasion === 'heartbeat' })
     }
   }
 
   #send(
     { room, links, outsideLinks, isFirst }: AssignedRoom,
-    { isRoutine }: { isRoutine: boolean },
+    flags: Pick<ClientReport, 'isRoutine' | 'isHeartbeat'>,
   ): void {
     // True if the platform provides all of our cryptographic algorithms itself.
     const native = Object.values(this.#source.suite.status).every((backend) => backend === 'native')
@@ -345,7 +346,7 @@ class Reports {
       ? { ...this.#takeMessageCounts(), counts: this.#counters.take() }
       : NO_MESSAGES
 
-    room.sendToEdge(encodeReport({ native, isRoutine, ...aboutClient, telemetry, links }))
+    room.sendToEdge(encodeReport({ native, ...flags, ...aboutClient, telemetry, links }))
   }
 
   /** Returns the number of messages that were delivered or failed since the last call. */

@@ -205,7 +205,7 @@ class RoomReporter implements RoomObserver {
 
       case 'drop':
         if (UNDELIVERED_REASONS.has(effect.reason)) {
-          this.#monitor.countFailure('dropped', effect.times, nowMs)
+          this.#monitor.countFailure('dropped', effect.times ?? 1, nowMs)
         } else {
           this.#monitor.countFailure(`refused ${effect.reason}`, 1, nowMs)
         }

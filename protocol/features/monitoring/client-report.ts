@@ -76,6 +76,8 @@ export interface ClientReport {
   readonly native: boolean
   /** True if the report has no news, so that it can wait for the room's next summary. */
   readonly isRoutine?: boolean
+  /** True if the room should send a summary anyway, unless it has sent one within this period. */
+  readonly isHeartbeat?: boolean
   /**
    * How many messages to peers were acknowledged since the last report. `failed` counts those that
    * were not acknowledged in time.
@@ -93,6 +95,7 @@ const NATIVE = 1
 const HAS_COUNTS = 2
 const HAS_TELEMETRY = 4
 const ROUTINE = 8
+const HEARTBEAT = 16
 
 /** A counter saturates instead of overflowing. */
 export const counterCodec = t.mapped(t.u32, Number, (count) =>
@@ -119,7 +122,7 @@ export const millisecondsCodec = measurementCodec(t.u16, REPORT_RTT_MAX_MS)
 const fractionCodec = measurementCodec(t.u8, /* maxSteps */ 200, /* stepsPerUnit */ 200)
 
 const headCodec = t.record({
-  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY | ROUTINE),
+  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY | ROUTINE | HEARTBEAT),
   delivered: counterCodec,
   failed: counterCodec,
 })
@@ -152,7 +155,7 @@ const countsCodec = t.mapped(
 )
 
 export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
-  const { native, isRoutine, counts, telemetry, links } = report
+  const { native, isRoutine, isHeartbeat, counts, telemetry, links } = report
   if (links.length > REPORT_LINKS_MAX) {
     throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
   }
@@ -162,7 +165,8 @@ export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
     (native ? NATIVE : 0) |
     (counts ? HAS_COUNTS : 0) |
     (telemetry ? HAS_TELEMETRY : 0) |
-    (isRoutine ? ROUTINE : 0)
+    (isRoutine ? ROUTINE : 0) |
+    (isHeartbeat ? HEARTBEAT : 0)
   headCodec.write({ ...report, flags }, writer)
 
   if (counts !== undefined) {
@@ -188,11 +192,21 @@ export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
     const has = (flag: number) => (flags & flag) !== 0
 
     const routine = has(ROUTINE) ? { isRoutine: true } : {}
+    const heartbeat = has(HEARTBEAT) ? { isHeartbeat: true } : {}
     const counts = has(HAS_COUNTS) ? { counts: countsCodec.read(reader) } : {}
     const telemetry = has(HAS_TELEMETRY) ? { telemetry: telemetryCodec.read(reader) } : {}
     const links = linksCodec.read(reader)
 
-    return { native: has(NATIVE), delivered, failed, ...routine, ...counts, ...telemetry, links }
+    return {
+      native: has(NATIVE),
+      delivered,
+      failed,
+      ...routine,
+      ...heartbeat,
+      ...counts,
+      ...telemetry,
+      links,
+    }
   })
 }
 

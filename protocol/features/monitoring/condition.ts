@@ -69,7 +69,7 @@ export const NORMAL: Condition = { status: 'healthy', queueDepth: EMPTY_QUEUES }
  * A room receives both conditions and periodic reports from its members, and tells them apart by
  * their first byte. Only a condition starts with this value.
  */
-const CONDITION_TAG = 16
+const CONDITION_TAG = 32
 
 export const conditionCodec: t.Codec<Condition> = t.mapped(
   t.record({

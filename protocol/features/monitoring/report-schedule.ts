@@ -77,12 +77,7 @@ export class ReportSchedule {
       this.#followUpAtMs = Number.POSITIVE_INFINITY
     }
 
-    // That we are still here is news to the metrics service, which would otherwise drop the room.
-    if (occasion === 'heartbeat') {
-      return 'news'
-    }
-
-    return isFollowUp || occasion === 'extra' || reported === undefined ? 'routine' : undefined
+    return isFollowUp || occasion !== 'check' || reported === undefined ? 'routine' : undefined
   }
 }
 

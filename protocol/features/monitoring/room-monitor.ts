@@ -131,7 +131,9 @@ export class RoomMonitor {
       addClientCounts(this.#state.counts, report, region)
     }
 
-    if (isAccepted && !report.isRoutine) {
+    const isPeriodOver = nowMs - this.#state.reportedAtMs >= FULL_PERIOD * this.#periodMs
+    const isNews = !report.isRoutine || (report.isHeartbeat && isPeriodOver)
+    if (isAccepted && isNews) {
       this.#state.hasNews = true
     }
 

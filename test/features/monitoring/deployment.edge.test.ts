@@ -4,6 +4,7 @@ import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { afterEach, expect, it, vi } from 'vitest'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { openRoomSocket } from '../../core/admission/gate-requests.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { ADMIN, administered } from '../../support/edge/admin.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { metricsObject, reportRoom, service } from './network.edge.ts'
@@ -87,7 +88,10 @@ it('drops reports beyond an allowance without a timer, says so, and keeps remova
     service.report({ kind: 'mailbox', network: 'spent', name }, { gauges }, payer)
   const health = async () => (await service.status('spent')).health
 
-  await report('early', { size: 1 })
+  // The service reads the size of an allowance when it starts, and other tests need a larger one.
+  await health()
+  await evictDurableObject(metricsObject())
+  await deployedWith({ USER_BUDGET_SCALE: 1 }, () => report('early', { size: 1 }))
   expect(await health()).toMatchObject({ incomplete: false })
 
   // Every report is now sampled, and so counts as seventeen rows.
@@ -96,13 +100,15 @@ it('drops reports beyond an allowance without a timer, says so, and keeps remova
     await report('early', { size: 1 })
   }
 
-  // A pending timer would hold up the eviction.
   await report('late', { size: 1 })
-  await evictDurableObject(metricsObject())
   expect(await health()).toMatchObject({ incomplete: true, mail: { mailboxes: 1 } })
 
   await report('early')
   await service.reportIsolate({ 'requests weur': 1, 'errors weur': 1 }, [], payer)
   expect((await health()).mail.mailboxes).toBe(0)
   expect((await service.deployment('hour')).regions).toMatchObject([{ errors: 1 }])
+
+  // A pending timer would hold up the eviction.
+  await evictDurableObject(metricsObject())
+  expect((await health()).incomplete).toBe(true)
 })

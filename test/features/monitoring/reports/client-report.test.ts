@@ -65,7 +65,7 @@ describe('client report', () => {
     }
 
     expect(tryDecodeReport(Uint8Array.of(...bytes, ...bytes.subarray(-15)))).toBe(undefined)
-    expect(tryDecodeReport(Uint8Array.of(16, ...bytes.subarray(1)))).toBe(undefined)
+    expect(tryDecodeReport(Uint8Array.of(32, ...bytes.subarray(1)))).toBe(undefined)
   })
 
   it('never throws when random bytes are decoded', () => {
