@@ -76,7 +76,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** Set when the first feature opens. */
   features: ClientFeatures | undefined
   /** Set when the reports to the edge start. */
-  monitor: Monitor | undefined
+  monitor: Monitor<RoomConnection> | undefined
   /** Set when the reports start to include traces. */
   roomTracer: Tracer | undefined
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */

@@ -7,7 +7,6 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember, Roster } from '../../protocol/rooms/client/roster.ts'
-import type { RoomConnection } from '../rooms/room-connection.ts'
 import type { Contact, MailOptions, MailReceipt, Receipt, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
@@ -73,14 +72,14 @@ export type SendListener = (
 ) => void
 
 /** Watches a client's links for its reports to the edge. host/report-source.ts implements it. */
-export interface Monitor {
+export interface Monitor<Room> {
   pathChanged(link: PeerLink): void
   /** Records the link's round-trip time and queue. `hasFailed` also counts a failed message. */
   sampleLink(link: LinkSample, hasFailed?: boolean): void
   /** The edge has accepted our join, or our return after a lost connection. */
   roomEntered(name: string): void
   /** The last moment to send something to this room, or to any if the page is ending. */
-  beforeLeaving(room?: RoomConnection): void
+  beforeLeaving(room?: Room): void
 }
 
 export type LinkSample = Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>

@@ -33,7 +33,7 @@ export interface ActiveRoomOwner extends ClientServices {
     markLeaving(room: ActiveRoom, delivered: Promise<void>): void
     markEnded(room: ActiveRoom): void
   }
-  readonly monitor?: Monitor | undefined
+  readonly monitor?: Monitor<RoomConnection> | undefined
   readonly streams:
     | {
         onDeparted(member: KnownMember, room: string): void
