@@ -72,10 +72,14 @@ export type SendListener = (
 ) => void
 
 /** Watches a client's links for its reports to the edge. host/report-source.ts implements it. */
-export interface Monitor {
+export interface Monitor<Room> {
   pathChanged(link: PeerLink): void
   /** Records the link's round-trip time and queue. `hasFailed` also counts a failed message. */
   sampleLink(link: LinkSample, hasFailed?: boolean): void
+  /** The edge has accepted our join, or our return after a lost connection. */
+  roomEntered(name: string): void
+  /** The last moment to send something to this room, or to any if the page is ending. */
+  beforeLeaving(room?: Room): void
 }
 
 export type LinkSample = Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>

@@ -4,6 +4,7 @@ import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { afterEach, expect, it, vi } from 'vitest'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { openRoomSocket } from '../../core/admission/gate-requests.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { ADMIN, administered } from '../../support/edge/admin.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { metricsObject, reportRoom, service } from './network.edge.ts'
@@ -78,4 +79,36 @@ it('history: ends with the current number of peers in all networks, instead of a
   }
 
   expect((await service.deployment('hour', nowMs - HOUR_MS)).points.at(-1)?.clients).toBe(0)
+})
+
+it('drops reports beyond an allowance without a timer, says so, and keeps removals and errors', async () => {
+  vi.useFakeTimers({ toFake: ['Date'], now: Date.UTC(2043, 0, 1) })
+  const payer = 7
+  const report = (name: string, gauges?: { size: number }) =>
+    service.report({ kind: 'mailbox', network: 'spent', name }, { gauges }, payer)
+  const health = async () => (await service.status('spent')).health
+
+  // The service reads the size of an allowance when it starts, and other tests need a larger one.
+  await health()
+  await evictDurableObject(metricsObject())
+  await deployedWith({ USER_BUDGET_SCALE: 1 }, () => report('early', { size: 1 }))
+  expect(await health()).toMatchObject({ incomplete: false })
+
+  // Every report is now sampled, and so counts as seventeen rows.
+  using _random = vi.spyOn(Math, 'random').mockReturnValue(0)
+  for (let sent = 0; sent < 60; sent++) {
+    await report('early', { size: 1 })
+  }
+
+  await report('late', { size: 1 })
+  expect(await health()).toMatchObject({ incomplete: true, mail: { mailboxes: 1 } })
+
+  await report('early')
+  await service.reportIsolate({ 'requests weur': 1, 'errors weur': 1 }, [], payer)
+  expect((await health()).mail.mailboxes).toBe(0)
+  expect((await service.deployment('hour')).regions).toMatchObject([{ errors: 1 }])
+
+  // A pending timer would hold up the eviction.
+  await evictDurableObject(metricsObject())
+  expect((await health()).incomplete).toBe(true)
 })
