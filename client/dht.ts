@@ -12,6 +12,7 @@ export type {
   Dht,
   DhtCallOptions,
   DhtCalls,
+  DhtOptions,
   FoundPeer,
   GetOptions,
   KnownPeer,

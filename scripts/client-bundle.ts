@@ -33,6 +33,20 @@ const SHARED_WITH_SERVER = [
 ]
 
 /**
+ * The further modules of the core that `waypost/dht/reader` uses. It must not load the client for
+ * them either, which the same test checks.
+ */
+const SHARED_WITH_READER = [
+  'client/core/base/deadline.ts',
+  'client/core/base/options.ts',
+  'client/core/edge/edge-client.ts',
+  'client/core/identity/suite-options.ts',
+  'protocol/core/crypto/probes.ts',
+  'protocol/core/identity/keys.ts',
+  'protocol/core/identity/peer-id.ts',
+]
+
+/**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
  * inline them. So the package does that itself. Each pass resolves one more level of constants that
  * are derived from others.
@@ -112,11 +126,13 @@ function groupsFor(use: ClientBundleOptions['use']) {
   }
 
   const shared = SHARED_WITH_SERVER.map((path) => join(root, 'protocol/core', path))
+  const sharedWithReader = SHARED_WITH_READER.map((path) => join(root, path))
 
   return [
     // An application that imports only `identities` or `WaypostError` needs no more than this.
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
+    groupOf('verifying', sharedWithReader),
     groupOf('core', [join(root, 'client/create-client.ts')]),
   ]
 }

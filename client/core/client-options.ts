@@ -1,10 +1,10 @@
 // Checks the platform and the arguments of `createClient()`.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import type { ClientOptions } from './api.ts'
-import { checkOptions } from './base/options.ts'
+import { checkNetwork, checkOptions, parseEdgeUrl } from './base/options.ts'
 import type { ClientSettings } from './client-parts.ts'
 
 export const CLIENT_OPTIONS = [
@@ -64,13 +64,7 @@ export function parseOptions(options: ClientOptions): ParsedOptions {
   checkHandleOptions(options)
 
   const { edge, network = DEFAULT_NETWORK, relayOnly = false } = options
-  if (typeof network !== 'string') {
-    throw new TypeError('createClient: network must be a string')
-  }
-
-  if (!isNetworkName(network)) {
-    throw new RangeError(`createClient: network is not well formed: ${JSON.stringify(network)}`)
-  }
+  checkNetwork('createClient', network)
 
   if (options.replace && !options.identity && !options.auth) {
     throw new TypeError('createClient: replace needs an identity')
@@ -93,7 +87,7 @@ export function parseOptions(options: ClientOptions): ParsedOptions {
     throw new TypeError('createClient: userId must be a non-empty string, or be left out')
   }
 
-  const urls = [edge].flat().map((address) => parseEdgeUrl(address))
+  const urls = [edge].flat().map((address) => parseEdgeUrl('createClient', address))
   if (urls.length === 0) {
     throw new TypeError('createClient: the list of edges is empty')
   }
@@ -111,30 +105,4 @@ function findDirectDisabledReason(relayOnly: boolean): DeclineReason | undefined
 
   const hasWebRtc = typeof RTCPeerConnection === 'function'
   return hasWebRtc ? undefined : 'no-webrtc'
-}
-
-function parseEdgeUrl(edge: string): URL {
-  // In a browser, the edge's URL may be relative to the page.
-  const base = globalThis.location?.href
-  if (edge === undefined || !URL.canParse(edge, base)) {
-    throw new TypeError(`createClient: the edge must be a URL, not ${JSON.stringify(edge)}`)
-  }
-
-  const url = new URL(edge, base)
-
-  if (url.protocol !== 'https:' && url.protocol !== 'http:') {
-    throw new TypeError('createClient: the edge must be an https: or http: URL')
-  }
-
-  if (url.username !== '' || url.password !== '') {
-    throw new TypeError("createClient: the edge's URL must not contain a user name or password")
-  }
-
-  if (!url.pathname.endsWith('/')) {
-    url.pathname += '/'
-  }
-
-  url.search = ''
-  url.hash = ''
-  return url
 }

@@ -44,6 +44,7 @@ export { TabLock, withTabLock } from './identity/tab-lock.ts'
 export { WriteBuffer } from './identity/write-buffer.ts'
 export { signOutWithoutClient } from './host/account.ts'
 export { openSuite } from './identity/open-suite.ts'
+export { getSuiteOptions } from './identity/suite-options.ts'
 export {
   type Changes,
   DEVICE_REMOVED_KEY,
@@ -77,6 +78,8 @@ export type { Handling } from './link/handling.ts'
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
+export { checkNetwork, parseEdgeUrl } from './base/options.ts'
+export { noAnswerError } from './edge/edge-client.ts'
 export { normalizeEdgeUrl } from './edge/discovered-edges.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

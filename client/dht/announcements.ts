@@ -28,7 +28,8 @@ import { type SignedRecords, toPublished } from './signed-records.ts'
 
 interface AnnouncementParts {
   readonly host: FeatureHost
-  readonly mesh: Mesh
+  /** Returns undefined unless the client is in the mesh. */
+  readonly getMesh: () => Mesh | undefined
   readonly queries: DhtQueries
   readonly records: SignedRecords
   readonly provider: ContentProvider
@@ -89,14 +90,14 @@ export class Announcements {
    */
   async #publish(announcement: NewAnnouncement, signal: AbortSignal): Promise<LocalAnnouncement> {
     const { about, ttlMs } = announcement
-    const { host, mesh, records, provider, republisher } = this.#parts
+    const { host, getMesh, records, provider, republisher } = this.#parts
 
     const capabilityAddresses = await Promise.all(
       [...new Set(about.capabilities)].map((name) => capabilityAddress(host, name)),
     )
 
     // The region, the edges and the node id may have changed since the last renewal.
-    const clientFields = { node: await mesh.waitForNodeClaim(), edges: ownEdges(host) }
+    const clientFields = { node: await getMesh()?.waitForNodeClaim(), edges: ownEdges(host) }
     const region = await this.#detectRegion()
     const comparedBytes = encodeForComparison(about, region)
     const value = encodeOwnAnnouncement(completeFields(about, region), clientFields)

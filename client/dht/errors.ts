@@ -9,6 +9,14 @@ const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-lim
 const EXPIRED_HINT =
   'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
 
+/** What is wrong with a record that has failed verification. */
+const FLAWS: Partial<Record<DhtRefusal, string>> = {
+  'wrong-key': 'is not the requested one',
+  'wrong-signature': 'has an invalid signature',
+  expired: 'has expired or is not valid yet',
+  'too-large': 'is too large',
+}
+
 interface RefusalDetails {
   cause: DhtRefusal
   hint?: string
@@ -31,13 +39,18 @@ export function refusedError(answer: Extract<DhtAnswer, { kind: 'refused' }>): W
 }
 
 export function invalidAnswerError(reason: DhtRefusal): WaypostError {
-  const problem = `the answer failed verification: ${reason}`
+  const problem = `the DHT answered with a record that ${FLAWS[reason] ?? 'is malformed'}`
   return unverifiedError(problem, describeRefusal(reason))
 }
 
 export function unverifiedError(problem: string, details?: RefusalDetails): WaypostError {
-  const hint = 'A peer sent data that failed verification. Ask another peer.'
+  const hint = 'The edge, a proxy or a peer has sent false or damaged data.'
   return new WaypostError('unverified', problem, { hint, ...details })
+}
+
+export function noSuchRecordError(kind: 'name' | 'announcement'): WaypostError {
+  const hint = 'It may not have been published yet, or may have expired.'
+  return new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
 }
 
 export function isCausedBy(error: unknown, reason: DhtRefusal): error is WaypostError {

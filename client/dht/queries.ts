@@ -1,6 +1,6 @@
-// All reads and writes of DHT records pass through this file. Neither the edge nor the mesh is
-// trusted, so each answer is verified, which yields a `Verdict`. Whatever fails a check is also
-// counted as dropped in the client's metrics.
+// All of a client's reads and writes of DHT records pass through this file. Neither the edge nor
+// the mesh is trusted, so each answer is verified, which yields a `Verdict`. To a client that is
+// not in the mesh, the mesh is a source that never answers.
 //
 // The edge has every record, and the mesh has copies of some. So only the edge can confirm a write,
 // or say that a record does not exist.
@@ -9,36 +9,41 @@
 // mesh's. If neither has a value, the edge's verdict says why. Any verdict other than `ok` or
 // `nothing` makes the read throw.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
-import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProviderListHead } from '../../protocol/dht/crypto/provider-list.ts'
-import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
 import {
   type DhtAnswer,
   type DhtDrop,
-  type DhtRefusal,
   type DhtRequest,
   isDhtRefusal,
   type Key,
   recordExpiryMs,
-  type StoredRecord,
-  type Verified,
 } from '../../protocol/dht/types.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { EdgeClock } from '../core/internals.ts'
 import type { Provider } from './api.ts'
-import { invalidAnswerError, isTemporary, refusedError, unverifiedError } from './errors.ts'
+import { unverifiedError } from './errors.ts'
+import {
+  type Check,
+  checkRecord,
+  dropInvalid,
+  dropUnexpected,
+  type FoundRecord,
+  isEmpty,
+  NOTHING_FOUND,
+  type RecordKind,
+  toGetRequest,
+  toVerdict,
+  UNREACHABLE,
+  type Verdict,
+  type Verifier,
+  valueOrThrow,
+} from './verdicts.ts'
 
-/**
- * Limits on retrying after a temporary refusal: the maximum delay that the edge may request, and
- * the maximum number of attempts.
- */
-const RETRY_WAIT_MS_MAX = 5_000
-const DHT_TRIES_MAX = 3
 /**
  * Records above this size are not copied to the mesh. Names and announcements are always smaller
  * than this, whereas copying a 64 KiB value to twenty nodes would cost more than a megabyte.
@@ -46,19 +51,6 @@ const DHT_TRIES_MAX = 3
 const MESH_COPY_BYTES_MAX = 12 * KIB
 
 const ANY_REGION = ''
-
-/**
- * The outcome of verifying one source's answer. For any outcome other than `ok`, the other
- * source's answer may be used instead.
- */
-type Verdict<Value> =
-  | { readonly kind: 'ok'; readonly value: Value }
-  | { readonly kind: 'nothing' }
-  | { readonly kind: 'refused'; readonly reason: DhtRefusal; readonly error: WaypostError }
-  /** The answer failed verification. */
-  | { readonly kind: 'invalid'; readonly error: WaypostError }
-  /** `error` is undefined if the source simply did not answer. */
-  | { readonly kind: 'unreachable'; readonly error: unknown }
 
 /** The client never sends `closest`, which only the edge's HTTP API offers. */
 export type SourceRequest = Exclude<DhtRequest, { kind: 'closest' }>
@@ -77,32 +69,28 @@ export interface DhtSource {
   query(request: SourceRequest, options: QueryOptions): Promise<DhtAnswer | undefined>
 }
 
-/** Verifies an answer that is neither empty nor a refusal. */
-type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
-
 /** The parts of the client that are needed to sign and verify records. */
 export interface DhtHost extends Pick<FeatureHost, 'suite'> {
   readonly edge: { readonly clock: EdgeClock }
   readonly report: Pick<FeatureHost['report'], 'failure'> & { dropped(reason: DhtDrop): void }
 }
 
-export interface FoundRecord {
-  readonly record: Verified<StoredRecord>
-  /**
-   * When the source will delete the record, or when the record itself expires if that is sooner.
-   */
-  readonly expiresAtMs: number
-}
-
 export class DhtQueries {
   readonly #edge: DhtSource
-  readonly #mesh: DhtSource
+  /** Returns undefined unless the client is in the mesh. */
+  readonly #getMesh: () => DhtSource | undefined
   readonly #host: DhtHost
+  readonly #verifier: Verifier
 
-  constructor(host: DhtHost, edge: DhtSource, mesh: DhtSource) {
+  constructor(host: DhtHost, edge: DhtSource, getMesh: () => DhtSource | undefined) {
     this.#host = host
     this.#edge = edge
-    this.#mesh = mesh
+    this.#getMesh = getMesh
+    this.#verifier = {
+      suite: host.suite,
+      dateMs: host.edge.clock.dateMs,
+      onDropped: host.report.dropped,
+    }
   }
 
   /**
@@ -112,11 +100,11 @@ export class DhtQueries {
    */
   async findRecord(
     key: Key,
-    type: 'signed' | 'value',
+    kind: RecordKind,
     { fallback, ...options }: QueryOptions & { readonly fallback?: FoundRecord | undefined },
   ): Promise<FoundRecord | undefined> {
-    const check = (answer: DhtAnswer) => this.#checkRecord(answer, key)
-    const request = { kind: 'get', key, of: type } as const
+    const check = (answer: DhtAnswer) => checkRecord(this.#verifier, answer, key, kind)
+    const request = toGetRequest(key, kind)
     const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
     void this.#reportDisagreement(edgeVerdict, meshVerdict)
 
@@ -157,8 +145,8 @@ export class DhtQueries {
   // ---- querying the sources ---------------------------------------------------------------------
 
   #queryBoth<Value>(request: SourceRequest, check: Check<Value>, options: QueryOptions) {
-    const edgeVerdict = this.#verify(this.#queryEdge(request, options.signal), check)
-    const meshVerdict = this.#verify(this.#queryMesh(request, edgeVerdict, options), check)
+    const edgeVerdict = toVerdict(this.#edge.query(request, options), check)
+    const meshVerdict = toVerdict(this.#queryMesh(request, edgeVerdict, options), check)
     return { edgeVerdict, meshVerdict }
   }
 
@@ -168,11 +156,12 @@ export class DhtQueries {
    */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check = (answer: DhtAnswer) => this.#checkStored(answer)
-    const verdict = await this.#verify(this.#queryEdge(request, signal), check)
+    const verdict = await toVerdict(this.#edge.query(request, { signal }), check)
 
     const isSmall = request.kind !== 'put' || request.record.length <= MESH_COPY_BYTES_MAX
     if (verdict.kind === 'ok' && isSmall) {
-      this.#mesh.query(request, { signal }).catch((error) => {
+      const mesh = this.#getMesh()
+      mesh?.query(request, { signal }).catch((error) => {
         if (!signal.aborted) {
           this.#host.report.failure('copying a record to the mesh')(error)
         }
@@ -180,22 +169,6 @@ export class DhtQueries {
     }
 
     return verdict
-  }
-
-  /** Queries the edge, retrying if the refusal is temporary and the requested delay is short. */
-  async #queryEdge(request: SourceRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
-    for (let attempt = 1; ; attempt++) {
-      const answer = await this.#edge.query(request, { signal })
-      if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) {
-        return answer
-      }
-
-      if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > RETRY_WAIT_MS_MAX) {
-        return answer
-      }
-
-      await sleep(answer.retryAfterMs, signal)
-    }
   }
 
   /**
@@ -207,45 +180,18 @@ export class DhtQueries {
     edgeVerdict: Promise<Verdict<unknown>>,
     options: QueryOptions,
   ): Promise<DhtAnswer | undefined> {
-    const answer = await this.#mesh.query(request, options)
+    const mesh = this.#getMesh()
+    const answer = await mesh?.query(request, options)
     if (options.isThorough || answer === undefined || !isEmpty(answer)) {
       return answer
     }
 
     const { kind } = await edgeVerdict
     const hasEdgeFailed = kind === 'unreachable' || kind === 'refused'
-    return hasEdgeFailed ? this.#mesh.query(request, { ...options, isThorough: true }) : answer
+    return hasEdgeFailed ? mesh?.query(request, { ...options, isThorough: true }) : answer
   }
 
   // ---- verifying their answers ------------------------------------------------------------------
-
-  /**
-   * Turns a source's answer into a verdict. Any error, even an abort or one of our own, becomes an
-   * `unreachable` verdict that carries it, so that the other source's answer can still be used.
-   */
-  async #verify<Value>(
-    pending: Promise<DhtAnswer | undefined>,
-    check: Check<Value>,
-  ): Promise<Verdict<Value>> {
-    try {
-      const answer = await pending
-      if (answer === undefined) {
-        return UNREACHABLE
-      }
-
-      if (isEmpty(answer)) {
-        return NOTHING_FOUND
-      }
-
-      if (answer.kind === 'refused') {
-        return { kind: 'refused', reason: answer.reason, error: refusedError(answer) }
-      }
-
-      return await check(answer)
-    } catch (error) {
-      return { kind: 'unreachable', error }
-    }
-  }
 
   /**
    * Increments the `disagreement` drop counter if the mesh has a newer record than the edge. A
@@ -269,26 +215,10 @@ export class DhtQueries {
   /** Checks the answer to a write. The verdict's value is the time at which the entry expires. */
   #checkStored(answer: DhtAnswer): Verdict<number> {
     if (answer.kind !== 'stored') {
-      return this.#dropUnexpected()
+      return dropUnexpected(this.#verifier)
     }
 
     return { kind: 'ok', value: answer.expiresAtMs }
-  }
-
-  async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
-    if (answer.kind !== 'record') {
-      return this.#dropUnexpected()
-    }
-
-    const dateMs = this.#host.edge.clock.dateMs()
-    const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
-
-    if (isDhtRefusal(record)) {
-      return this.#dropInvalid(record)
-    }
-
-    const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
-    return { kind: 'ok', value: { record, expiresAtMs } }
   }
 
   /**
@@ -301,7 +231,7 @@ export class DhtQueries {
     limit: number,
   ): Promise<Verdict<readonly Provider[]>> {
     if (answer.kind !== 'providers') {
-      return this.#dropUnexpected()
+      return dropUnexpected(this.#verifier)
     }
 
     const nowMs = this.#host.edge.clock.dateMs()
@@ -317,19 +247,19 @@ export class DhtQueries {
     for (const { peer, headIndex, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
       const head = heads[headIndex]
       if (head === undefined) {
-        lastFailure = this.#dropInvalid('malformed')
+        lastFailure = dropInvalid(this.#verifier, 'malformed')
         continue
       }
 
       // If a head has failed verification, we have the reason in its place.
       if (isDhtRefusal(head)) {
-        lastFailure = this.#dropInvalid(head)
+        lastFailure = dropInvalid(this.#verifier, head)
         continue
       }
 
       const providesKey = equalBytes(head.peer, peer) && isProvided(head, { key, index, path })
       if (!providesKey) {
-        lastFailure = this.#dropInvalid('wrong-key')
+        lastFailure = dropInvalid(this.#verifier, 'wrong-key')
         continue
       }
 
@@ -343,19 +273,6 @@ export class DhtQueries {
     }
 
     return lastFailure ?? NOTHING_FOUND
-  }
-
-  #dropUnexpected(): Verdict<never> {
-    this.#host.report.dropped('unexpected')
-    return {
-      kind: 'invalid',
-      error: unverifiedError('the answer does not match the request'),
-    }
-  }
-
-  #dropInvalid(reason: DhtRefusal): Verdict<never> {
-    this.#host.report.dropped(toDropReason(reason))
-    return { kind: 'invalid', error: invalidAnswerError(reason) }
   }
 }
 
@@ -371,28 +288,6 @@ function expiryOrThrow(verdict: Verdict<number>): number {
   return expiresAtMs
 }
 
-function isEmpty(answer: DhtAnswer): boolean {
-  return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
-}
-
-function toDropReason(reason: DhtRefusal): DhtDrop {
-  const dropReasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
-  return dropReasons.find((known) => known === reason) ?? 'malformed'
-}
-
-/** Returns the expiry time that the record's signer has set. A value is unsigned and has none. */
-function signedExpiryMs(record: StoredRecord): number {
-  if (record.kind === 'ipns') {
-    return record.expiresAtMs
-  }
-
-  if (record.kind === 'value') {
-    return Number.POSITIVE_INFINITY
-  }
-
-  return recordExpiryMs(record)
-}
-
 // ---- choosing between the verdicts of the two sources -------------------------------------------
 
 /**
@@ -400,10 +295,6 @@ function signedExpiryMs(record: StoredRecord): number {
  * version.
  */
 const EDGE_GRACE_MS = 1_000
-
-const NOTHING_FOUND = { kind: 'nothing' } as const
-
-const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
 
 /**
  * Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets
@@ -425,17 +316,4 @@ async function awaitBestVerdict<Value>(
 
   const fromMesh = await mesh
   return fromMesh.kind === 'ok' ? fromMesh : fromEdge
-}
-
-/** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
-function valueOrThrow<Value>(verdict: Verdict<Value>): Value | undefined {
-  if (verdict.kind === 'ok') {
-    return verdict.value
-  }
-
-  if (verdict.kind === 'nothing') {
-    return undefined
-  }
-
-  throw verdict.error ?? new WaypostError('edge-unreachable', 'the edge gave no usable answer')
 }

@@ -21,9 +21,10 @@ import {
   type Verified,
 } from '../../protocol/dht/types.ts'
 import type { Published } from './api.ts'
-import { unverifiedError } from './errors.ts'
-import type { DhtHost, DhtQueries, FoundRecord, QueryOptions } from './queries.ts'
+import { noSuchRecordError, unverifiedError } from './errors.ts'
+import type { DhtHost, DhtQueries, QueryOptions } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
+import type { FoundRecord } from './verdicts.ts'
 
 /**
  * Maximum number of attempts to publish a record while another device with the same identity is
@@ -152,8 +153,7 @@ export class SignedRecords {
     const key = await this.#deriveKey(kind, peer, salt)
     const found = await this.#findRecord(key, kind, options)
     if (found === undefined) {
-      const hint = 'It may not have been published yet, or may have expired.'
-      throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
+      throw noSuchRecordError(kind)
     }
 
     // If we have a newer version in memory than the one that was found, we return that one.
@@ -201,20 +201,8 @@ export class SignedRecords {
       kind === 'name' ? this.#findRecent(key, this.#host.edge.clock.dateMs()) : undefined
     const fallback = cached && { record: cached, expiresAtMs: recordExpiryMs(cached) }
 
-    const found = await this.#queries.findRecord(key, 'signed', { ...options, fallback })
-    if (found === undefined) {
-      return undefined
-    }
-
-    const { record, expiresAtMs } = found
-    if (record.kind === kind) {
-      return { record: record as Verified<SignedRecord>, expiresAtMs }
-    }
-
-    this.#host.report.dropped('wrong-key')
-    throw unverifiedError(
-      `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,
-    )
+    const found = await this.#queries.findRecord(key, kind, { ...options, fallback })
+    return found as FoundSignedRecord | undefined
   }
 
   /** Returns the record of this key, unless it has expired. */

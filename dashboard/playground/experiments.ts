@@ -227,7 +227,7 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
 const PUBLISH_FILE: Experiment = {
   title: 'Publish a file to the DHT',
   explanation:
-    'The DHT (distributed hash table) spreads public files such as avatars over the edge and its peers. Anyone can fetch and verify one by its hash.',
+    'The DHT (distributed hash table) keeps small public files in the shards of the edge. Anyone can fetch and verify one by its hash.',
   code: () => `import { openDht } from 'waypost/dht'
 
 const dht = await openDht(waypost)

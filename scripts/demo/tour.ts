@@ -119,7 +119,10 @@ const content: Step = {
     const [owner, reader] = [network.first('server'), network.first('desktop')]
     narrator.highlight([owner, reader])
 
-    const [ownerDht, dht] = await Promise.all([openDht(owner.waypost), openDht(reader.waypost)])
+    const [ownerDht, dht] = await Promise.all([
+      openDht(owner.waypost, { mesh: true }),
+      openDht(reader.waypost, { mesh: true }),
+    ])
     const bytes = randomBytes(600_000)
     await owner.waypost.room('library', PATIENT).ready
     await ownerDht.publish(

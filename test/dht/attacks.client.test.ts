@@ -2,15 +2,23 @@
 // and never returned as data, and content must still arrive as long as one honest peer has it.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { openSuite } from '../../client/core/identity/open-suite.ts'
 import { BLOCK_CHUNK_BYTES } from '../../client/dht/content/unixfs.ts'
+import { createDhtReader, type DhtReader } from '../../client/dht/reader/index.ts'
+import { concat, utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/block-exchange/machine.ts'
+import { NAME_LABEL } from '../../protocol/dht/crypto/labels.ts'
+import { type NewRecord, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
+import { RECORD_TYPE } from '../../protocol/dht/records/record.ts'
 import { codeOf, newRoom } from '../support/clients/clients.ts'
 import { reportOf } from '../support/clients/report.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
 import { type DhtPeer, openPeer, openPeers } from './clients.ts'
 import { liar, wrongBlock } from './content/hostile-provider.ts'
 import { noise, same } from './content/random-content.ts'
+import { identityNo } from './crypto/identities.ts'
 
 let edge: LocalEdge
 
@@ -50,6 +58,76 @@ const flipped = (at: number) => (bytes: Uint8Array) =>
   bytes.map((byte, i) => (i === at ? byte ^ 1 : byte))
 const connectPeer = () => openPeer(edge.url)
 const drops = ({ waypost }: DhtPeer) => reportOf(waypost).drops
+
+const suite = await openSuite()
+const [owner, stranger] = [await identityNo(suite, 1), await identityNo(suite, 2)]
+const OCTETS = 'application/octet-stream'
+const HOUR_MS = 3_600_000
+
+async function signName(changes: Partial<NewRecord> = {}, signer = owner): Promise<Uint8Array> {
+  const terms = { sequence: 7n, createdMs: Date.now(), ttlSeconds: 600 }
+  const name = { kind: 'name', salt: utf8('name'), value: noise(100) } as const
+  return (await signRecord(suite, signer, { ...name, ...terms, ...changes })).bytes
+}
+
+function answerWith(bytes: Uint8Array, type = RECORD_TYPE): void {
+  const headers = { 'Content-Type': type, 'X-Expires-At': `${Date.now() + HOUR_MS}` }
+  interceptEdge(async () => new Response(bytes.slice(), { headers }))
+}
+
+const WAYS_OF_READING: Record<string, () => Promise<DhtReader>> = {
+  'with a client': async () => (await connectPeer()).dht,
+  'without a client': async () => createDhtReader({ edge: edge.url }),
+}
+
+describe.each(Object.entries(WAYS_OF_READING))('reading %s', (_, open) => {
+  const resolve = async () => (await open()).resolve(peerIdText(owner.id), 'name')
+  const refusal = (flaw: string) => ({ code: 'unverified', message: expect.stringContaining(flaw) })
+
+  it('accepts a genuine name, and only for as long as its owner has signed', async () => {
+    const createdMs = Date.now()
+    answerWith(await signName({ createdMs }))
+    expect(await resolve()).toMatchObject({ sequence: 7n, expiresAt: createdMs + 600_000 })
+  })
+
+  it.each<[string, () => Promise<Uint8Array>, string]>([
+    ['is forged', () => signName().then(flipped(60)), 'has an invalid signature'],
+    ["is a stranger's", () => signName({}, stranger), 'is not the requested one'],
+    ['is another one', () => signName({ salt: utf8('other') }), 'is not the requested one'],
+    ['has expired', () => signName({ createdMs: Date.now() - HOUR_MS }), 'has expired'],
+    ['is postdated', () => signName({ createdMs: Date.now() + HOUR_MS }), 'is not valid yet'],
+    ['is truncated', async () => (await signName()).subarray(0, 5_000), 'is malformed'],
+    ['is empty', async () => new Uint8Array(), 'is malformed'],
+    ['is oversized', async () => concat([await signName(), noise(9_000)]), 'is too large'],
+  ])('refuses a name that %s', async (_, createRecord, flaw) => {
+    answerWith(await createRecord())
+    await expect(resolve()).rejects.toMatchObject(refusal(flaw))
+  })
+
+  it("refuses an unsigned value whose hash is the name's key", async () => {
+    answerWith(concat([NAME_LABEL, owner.id, utf8('name')]), OCTETS)
+    await expect(resolve()).rejects.toMatchObject(refusal('is not the requested one'))
+  })
+
+  it.each(['sha256', 'blake3'] as const)('checks content against its %s hash', async (hash) => {
+    const cid = await (await connectPeer()).dht.put(noise(100), { hash })
+    const reader = await open()
+    expect(same(await reader.get(cid), noise(100))).toBe(true)
+
+    interceptEdge(altered(flipped(50)))
+    await expect(reader.get(cid)).rejects.toMatchObject(refusal('is not the requested one'))
+  })
+
+  it('tells a missing name from an outage and from a wrong address', async () => {
+    expect(await codeOf(resolve())).toBe('not-found')
+
+    interceptEdge(() => Promise.reject(new TypeError('no network')))
+    expect(await codeOf(resolve())).toBe('edge-unreachable')
+
+    answerWith(utf8('<h1>Welcome</h1>'), 'text/html')
+    await expect(resolve()).rejects.toThrow('is not a Waypost edge')
+  })
+})
 
 describe('a malicious edge', () => {
   it('cannot change a value', async () => {

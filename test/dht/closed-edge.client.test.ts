@@ -3,6 +3,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Tokens } from '../../client/core/edge/tokens.ts'
 import { openDht } from '../../client/dht/index.ts'
+import { createDhtReader } from '../../client/dht/reader/index.ts'
 import { Republisher } from '../../client/dht/republisher.ts'
 import { createToken } from '../../client/features/server/index.ts'
 import { codeOf, openClient } from '../support/clients/clients.ts'
@@ -24,6 +25,10 @@ it('serves the DHT only to users whose token grants the dht right', async () => 
   expect([...(await reader.get(cid))]).toEqual([1, 2, 3])
   expect(await codeOf(outsider.get(cid))).toBe('not-allowed')
   expect(await codeOf(outsider.put(Uint8Array.of(4)))).toBe('not-allowed')
+  await expect(createDhtReader({ edge: edge.url }).get(cid)).rejects.toMatchObject({
+    code: 'not-allowed',
+    hint: expect.stringContaining('openDht()'),
+  })
   expect(await (await fetch(`${edge.url}/v1/bootstrap?peers=1`)).json()).not.toHaveProperty('peers')
 })
 

@@ -4,6 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { DhtCallOptions } from '../../client/dht/index.ts'
+import { createDhtReader } from '../../client/dht/reader/index.ts'
 import { codeOf } from '../support/clients/clients.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
 
@@ -13,8 +14,8 @@ const silentEdge = createServer(() => {})
 beforeAll(() => new Promise<void>((resolve) => silentEdge.listen(0, '127.0.0.1', resolve)))
 afterAll(() => void silentEdge.close().closeAllConnections())
 
-const openSilentPeer = () =>
-  openPeer(`http://127.0.0.1:${(silentEdge.address() as AddressInfo).port}`)
+const silentUrl = () => `http://127.0.0.1:${(silentEdge.address() as AddressInfo).port}`
+const openSilentPeer = () => openPeer(silentUrl())
 
 async function codesOf({ id, dht }: DhtPeer, options: DhtCallOptions): Promise<string[]> {
   const calls = [
@@ -49,4 +50,10 @@ it('rejects every DHT call when the client closes', async () => {
   const codes = codesOf(peer, {})
   await peer.waypost.close()
   expect(await codes).toEqual(['closed'])
+})
+
+it('applies the timeout and the signal to a read without a client', async () => {
+  const reader = createDhtReader({ edge: silentUrl() })
+  expect(await codeOf(reader.get(CID, { timeoutMs: 50 }))).toBe('timeout')
+  expect(await codeOf(reader.get(CID, { signal: AbortSignal.timeout(50) }))).toBe('aborted')
 })

@@ -1,6 +1,7 @@
 // Validates the arguments of public calls. Misuse throws at once, with an error that names the
 // argument. Unknown options are rejected, because ignoring a misspelt one would hide the mistake.
 
+import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { CallOptions } from '../api.ts'
 import { TIMER_MAX_MS } from './clock.ts'
 
@@ -81,4 +82,40 @@ export function checkChoice(what: string, choice: unknown, choices: readonly str
   if (!choices.includes(choice as string)) {
     refuseUnknown(`${what} cannot be`, String(choice), choices)
   }
+}
+
+export function checkNetwork(what: string, network: string): void {
+  if (typeof network !== 'string') {
+    throw new TypeError(`${what}: network must be a string`)
+  }
+
+  if (!isNetworkName(network)) {
+    throw new RangeError(`${what}: network is not well formed: ${JSON.stringify(network)}`)
+  }
+}
+
+export function parseEdgeUrl(what: string, edge: string): URL {
+  // In a browser, the edge's URL may be relative to the page.
+  const base = globalThis.location?.href
+  if (edge === undefined || !URL.canParse(edge, base)) {
+    throw new TypeError(`${what}: the edge must be a URL, not ${JSON.stringify(edge)}`)
+  }
+
+  const url = new URL(edge, base)
+
+  if (url.protocol !== 'https:' && url.protocol !== 'http:') {
+    throw new TypeError(`${what}: the edge must be an https: or http: URL`)
+  }
+
+  if (url.username !== '' || url.password !== '') {
+    throw new TypeError(`${what}: the edge's URL must not contain a user name or password`)
+  }
+
+  if (!url.pathname.endsWith('/')) {
+    url.pathname += '/'
+  }
+
+  url.search = ''
+  url.hash = ''
+  return url
 }

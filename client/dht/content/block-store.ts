@@ -67,16 +67,19 @@ interface StoredContent {
 /** The values to write in one commit, by storage key. Undefined deletes the key. */
 type Changes = Map<string, Uint8Array | undefined>
 
+/** It may wait for the edge's time. An empty store never asks it, and so opens at once. */
+type Clock = () => number | Promise<number>
+
 export class BlockStore {
   readonly bytesMax: number
   readonly #storage: Storage
-  readonly #nowMs: () => number
+  readonly #nowMs: Clock
   readonly #contents = new Map<string, StoredContent>()
   /** Reference count of each block. */
   readonly #referenceCounts = new Map<string, number>()
   #storedBytes = 0
 
-  private constructor(storage: Storage, nowMs: () => number, bytesMax: number) {
+  private constructor(storage: Storage, nowMs: Clock, bytesMax: number) {
     this.bytesMax = bytesMax
     this.#storage = storage
     this.#nowMs = nowMs
@@ -84,7 +87,7 @@ export class BlockStore {
 
   static async open(
     storage: Storage,
-    nowMs: () => number = Date.now,
+    nowMs: Clock = Date.now,
     bytesMax = BLOCK_STORE_BYTES_MAX,
   ): Promise<BlockStore> {
     const store = new BlockStore(storage, nowMs, bytesMax)
@@ -260,8 +263,14 @@ export class BlockStore {
     this.#referenceCounts.clear()
     this.#storedBytes = 0
 
+    const manifests = [...(await this.#storage.list(CONTENT_PREFIX))]
+    if (manifests.length === 0) {
+      return
+    }
+
+    const nowMs = await this.#nowMs()
     const obsolete: StoredContent[] = []
-    for (const [, bytes] of await this.#storage.list(CONTENT_PREFIX)) {
+    for (const [, bytes] of manifests) {
       const manifest = decodeManifest(bytes)
       if (manifest === undefined) {
         continue
@@ -270,7 +279,7 @@ export class BlockStore {
       // Obsolete content is indexed too, so that deleting it spares the blocks that it shares.
       this.#addToIndex(manifest.content)
 
-      if (!manifest.isComplete || manifest.content.untilMs <= this.#nowMs()) {
+      if (!manifest.isComplete || manifest.content.untilMs <= nowMs) {
         obsolete.push(manifest.content)
       }
     }

@@ -6,7 +6,8 @@ import { create } from 'multiformats/hashes/digest'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type BlockName, isHashCode } from '../../../protocol/dht/block-exchange/frames.ts'
 import { KEY_BYTES } from '../../../protocol/dht/key-space.ts'
-import { type HashCode, SHA2_256 } from '../../../protocol/dht/types.ts'
+import { readValue } from '../../../protocol/dht/records/record.ts'
+import { type HashCode, SHA2_256, type StoredRecord } from '../../../protocol/dht/types.ts'
 
 /** The codecs of a block of plain bytes, and of an inner node of a UnixFS file. */
 export const RAW = 0x55
@@ -45,6 +46,15 @@ export function toContentAddress(cid: CID): ContentAddress | undefined {
 
 export function createCid(codec: number, digest: Uint8Array, code: HashCode = SHA2_256): CID {
   return CID.createV1(codec, create(code, digest))
+}
+
+/** Returns the bytes of a verified value, unless the CID names another hash function. */
+export function contentOf(
+  record: StoredRecord,
+  { code }: BlockName,
+): Uint8Array<ArrayBuffer> | undefined {
+  const parsed = readValue(record.bytes)
+  return parsed?.code === code ? parsed.value.slice() : undefined
 }
 
 function parseCid(method: string, value: unknown): CID {

@@ -75,6 +75,7 @@ export class ContentProvider {
   /** Stores the content on this device, and provides it for `ttlMs`. */
   async storeAndProvide(tree: FileTree, ttlMs: number, signal: AbortSignal): Promise<void> {
     const { host, openStore } = this.#parts
+    await host.edge.clock.ready()
     const keepUntilMs = host.edge.clock.dateMs() + ttlMs
 
     const store = await openStore()

@@ -3,22 +3,24 @@
 // and stays on this device, which becomes its provider (content-provider.ts).
 //
 // To download large content, dag-reader.ts walks the tree, and download.ts gets the blocks that
-// this device lacks from the providers.
+// this device lacks from the providers. Both are loaded only then.
 
 import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { makeValue, toTtlSeconds } from '../../../protocol/dht/crypto/record-signature.ts'
 import { DHT_TTL_MS_MAX, DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'
-import { readValue } from '../../../protocol/dht/records/record.ts'
 import type { HashCode } from '../../../protocol/dht/types.ts'
 import { type FeatureHost, loadCode, nowMs } from '../../core/index.ts'
 import type { ContentProgress } from '../api.ts'
 import type { DhtQueries } from '../queries.ts'
 import { BLOCK_STORE_BYTES_MAX, type BlockStore, storeFullError } from './block-store.ts'
-import { type ContentAddress, createCid, RAW } from './cids.ts'
+import { type ContentAddress, contentOf, createCid, RAW } from './cids.ts'
 import type { ContentProvider } from './content-provider.ts'
-import { type DagSource, readDag } from './dag-reader.ts'
-import { Download, type FindRooms, PARALLEL_DOWNLOADS_MAX, Semaphore } from './download.ts'
+import type { DagSource } from './dag-reader.ts'
+import type { FindRooms, Semaphore } from './download.ts'
 import type { Block, FileTree } from './unixfs.ts'
+
+/** Maximum number of concurrent downloads. Further downloads wait in a queue. */
+export const PARALLEL_DOWNLOADS_MAX = 4
 
 interface ContentParts {
   readonly host: FeatureHost
@@ -48,7 +50,8 @@ interface Retrieval extends Transfer {
 /** Stores and fetches content for one client. */
 export class ContentTransfers {
   readonly #parts: ContentParts
-  readonly #downloadSlots = new Semaphore(PARALLEL_DOWNLOADS_MAX)
+  /** Undefined until the first download. */
+  #downloadSlots: Semaphore | undefined
   #progressAtMs = 0
 
   constructor(parts: ContentParts) {
@@ -147,7 +150,14 @@ export class ContentTransfers {
     store: BlockStore,
     { provide, onProgress, signal }: Retrieval,
   ): Promise<Uint8Array<ArrayBuffer>> {
-    const { readNode } = await loadCode(() => import('./unixfs.ts'))
+    const [{ readNode }, { readDag }, { Download, Semaphore }] = await Promise.all([
+      loadCode(() => import('./unixfs.ts')),
+      loadCode(() => import('./dag-reader.ts')),
+      loadCode(() => import('./download.ts')),
+      this.#parts.host.edge.clock.ready(),
+    ])
+    this.#downloadSlots ??= new Semaphore(PARALLEL_DOWNLOADS_MAX)
+
     const onBytes = () => {
       this.#progressAtMs = nowMs()
     }
@@ -201,12 +211,7 @@ export class ContentTransfers {
     signal: AbortSignal,
   ): Promise<Uint8Array<ArrayBuffer> | undefined> {
     const found = await this.#parts.queries.findRecord(blockName.digest, 'value', { signal })
-    if (found?.record.kind !== 'value') {
-      return undefined
-    }
-
-    const record = readValue(found.record.bytes)
-    return record?.code === blockName.code ? record.value.slice() : undefined
+    return found && contentOf(found.record, blockName)
   }
 
   /** Stores downloaded content for the longest time that is allowed. */

@@ -18,9 +18,6 @@ import type { DhtQueries } from '../queries.ts'
 import { BlockFetcher } from './block-fetcher.ts'
 import type { ContentAddress } from './cids.ts'
 
-/** Maximum number of concurrent downloads. Further downloads wait in a queue. */
-export const PARALLEL_DOWNLOADS_MAX = 4
-
 interface DownloadParts {
   readonly host: FeatureHost
   readonly queries: DhtQueries

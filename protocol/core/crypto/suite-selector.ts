@@ -9,27 +9,10 @@ import { lazy } from '../base/promises.ts'
 import { nativeEd25519 } from './ed25519.ts'
 import { ML_KEM_SEED_BYTES, MLKEM, mixedKem, nativeMlKem, pureMlKem } from './hybrid-kem.ts'
 import { identitySignatures } from './identity-keys.ts'
+import { createProbes, type SuiteOptions } from './probes.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { type Aead, type Backend, type MlDsa, PROBE, type Suite } from './suite.ts'
-import {
-  CHACHA,
-  GCM,
-  MLDSA,
-  nativeAead,
-  nativeHash,
-  nativeKem,
-  nativeMlDsa,
-  XWING,
-} from './webcrypto.ts'
-
-export interface SuiteOptions {
-  readonly subtle: Subtle | undefined
-  readonly random: Suite['random']
-  /** `SubtleCrypto.supports`, which only recent platforms have. */
-  readonly supports?: ((operation: string, algorithm: string | object) => boolean) | undefined
-  /** Runs each download. A client passes a function that retries, and explains a failure. */
-  readonly load?: <Code>(download: () => Promise<Code>) => Promise<Code>
-}
+import { CHACHA, GCM, nativeAead, nativeHash, nativeKem, nativeMlDsa, XWING } from './webcrypto.ts'
 
 export async function chooseSuite(options: SuiteOptions): Promise<Suite> {
   const { subtle, random, load = (download) => download() } = options
@@ -77,34 +60,11 @@ function backendOf(native: object | undefined): Backend {
   return native === undefined ? 'pure' : 'native'
 }
 
-/**
- * Asks the platform what it supports, or tries each algorithm if it cannot say. A browser that is
- * too old to say has none of the new algorithms, so it only imports two public keys, which computes
- * nothing.
- */
 async function findNativeAlgorithms(subtle: Subtle, { supports, random }: SuiteOptions) {
-  async function has(algorithm: string | object, trial: () => unknown, operation = 'importKey') {
-    try {
-      return supports?.(operation, algorithm) ?? Boolean(await trial())
-    } catch {
-      // Platforms report a missing algorithm with many different errors.
-      return false
-    }
-  }
-
-  const hasCurve = (name: string) =>
-    has(name, () => subtle.importKey('raw', PROBE, name, true, name === 'X25519' ? [] : ['verify']))
-
-  // `getPublicKey` belongs to the same extension of WebCrypto as the new algorithms.
-  const hasNew: typeof has = async (...question) =>
-    subtle.getPublicKey !== undefined && has(...question)
-
+  const { hasCurve, hasNew, canSignWith } = createProbes(subtle, supports)
   const aead = nativeAead(subtle, CHACHA)
   const xWing = nativeKem(subtle)
   const mlDsa = nativeMlDsa(subtle)
-
-  // Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context.
-  const trySigning = async () => (await mlDsa.signingKey(PROBE)).sign(PROBE, PROBE)
 
   const [hasEd25519, hasX25519, hasXWing, hasMlKem, hasAead, hasMlDsa] = await Promise.all([
     hasCurve('Ed25519'),
@@ -112,7 +72,7 @@ async function findNativeAlgorithms(subtle: Subtle, { supports, random }: SuiteO
     hasNew(XWING, () => xWing.keyPair(PROBE)),
     hasNew(MLKEM, () => nativeMlKem(subtle).keyPair(new Uint8Array(ML_KEM_SEED_BYTES))),
     hasNew(CHACHA, () => aead.key(PROBE)),
-    hasNew({ name: MLDSA, context: PROBE }, trySigning, 'sign'),
+    canSignWith(mlDsa),
   ])
   const mlKem = hasMlKem ? nativeMlKem(subtle) : pureMlKem(random)
 

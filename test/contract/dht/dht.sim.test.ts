@@ -1,7 +1,9 @@
-// Tests that only the edge confirms a write or a record's absence, although peers form a mesh.
+// Tests that only the edge confirms a write or a record's absence, although peers form a mesh,
+// and that a page joins that mesh only on request.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import type { Dht } from '../../../client/dht.ts'
+import type { Dht, DhtOptions } from '../../../client/dht.ts'
+import { createdPeerConnections } from '../../sim/clients/platform/webrtc.ts'
 import { errorCode, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { numbers } from '../members.ts'
 
@@ -12,9 +14,9 @@ const LARGE = new Uint8Array(70_000)
 type Peer = Awaited<ReturnType<typeof openPeer>>
 type Call = (dht: Dht) => Promise<unknown>
 
-async function openPeer(team: Team, userId: string, { relayOnly = false } = {}) {
-  const tab = await team.device(userId).open({ identity: undefined, relayOnly })
-  const dht = await tab.run((waypost) => team.sdk.openDht(waypost))
+async function openPeer(team: Team, userId: string, options: DhtOptions = { mesh: true }) {
+  const tab = await team.device(userId).open({ identity: undefined })
+  const dht = await tab.run((waypost) => team.sdk.openDht(waypost, options))
   const run = <Result>(call: (dht: Dht) => Promise<Result>) => tab.run(() => call(dht))
 
   return { tab, id: tab.waypost.id, run }
@@ -23,10 +25,10 @@ async function openPeer(team: Team, userId: string, { relayOnly = false } = {}) 
 /** Ada and Bob are neighbours in the mesh, which has Ada's name 'news'. */
 async function startNeighbours(vars = {}) {
   const team = await startTeam({ vars })
-  const [ada, bob] = [await openPeer(team, 'ada'), await openPeer(team, 'bob')]
-
+  const ada = await openPeer(team, 'ada')
   await ada.run((dht) => dht.publish('early', 'only at the edge'))
-  await bob.run((dht) => dht.discover('anyone'))
+
+  const bob = await openPeer(team, 'bob')
   await team.advance(30 * SECOND)
   await ada.run((dht) => dht.publish('news', 'old'))
 
@@ -45,7 +47,7 @@ describe('during an outage of the edge', () => {
     await ada.run((dht) => dht.announce({ capabilities: ['render'] }))
 
     // Cy has announced nothing.
-    for (const { tab } of [ada, bob, await openPeer(team, 'cy')]) {
+    for (const { tab } of [ada, bob, await openPeer(team, 'cy', {})]) {
       await tab.run((waypost) => waypost.room('lobby').ready)
     }
 
@@ -109,7 +111,7 @@ it('rejects with `quota` once the budget is spent, and a visitor finds all earli
 
   expect([...codes]).toEqual(['none', 'quota'])
 
-  const visitor = await openPeer(team, 'cy', { relayOnly: true })
+  const visitor = await openPeer(team, 'cy', {})
   await visitor.run((dht) => Promise.all(cids.map((cid) => dht.get(cid))))
   expect(await errorCode(visitor.run((dht) => dht.get(UNKNOWN_CID)))).toBe('not-found')
 })
@@ -126,4 +128,44 @@ it('repeats an earlier announcement, if one whose answer was lost may have repla
   await announce('lobby')
 
   expect(await ada.run((dht) => dht.findPeer(ada.id))).toMatchObject({ rooms: ['lobby'] })
+})
+
+it('connects a page without the mesh to nobody but the provider of large content', async () => {
+  const { team, ada } = await startNeighbours()
+  await ada.tab.run((waypost) => waypost.room('library').ready)
+  await ada.run((dht) => dht.announce({ rooms: ['library'] }))
+  const largeCid = await ada.run((dht) => dht.put(LARGE))
+
+  const visitor = await openPeer(team, 'cy', {})
+  await visitor.run(async (dht) => dht.get(await dht.put(Uint8Array.of(1))))
+  await visitor.run((dht) => dht.resolve(ada.id, 'news'))
+  await team.advance(60 * SECOND)
+  expect(createdPeerConnections(visitor.tab.page)).toBe(0)
+
+  expect(await visitor.run((dht) => dht.get(largeCid))).toHaveLength(LARGE.length)
+  expect(createdPeerConnections(visitor.tab.page)).toBeLessThanOrEqual(1)
+
+  // A later handle can still join, and all handles then use the mesh.
+  await ada.run((dht) => dht.publish('late', 'from a neighbour'))
+  await visitor.tab.run((waypost) => team.sdk.openDht(waypost, { mesh: true }))
+  await team.advance(30 * SECOND)
+  visitor.tab.device.goOffline()
+  expect(await visitor.run((dht) => dht.resolve(ada.id, 'late'))).toMatchObject({ sequence: 1n })
+})
+
+it('opens no more connections once an idle mesh has settled', async () => {
+  const team = await startTeam()
+  const peers: Peer[] = []
+  for (const index of numbers(30)) {
+    peers.push(await openPeer(team, `user-${index}`))
+  }
+
+  const countConnections = () => peers.map(({ tab }) => createdPeerConnections(tab.page))
+  await team.advance(90 * SECOND)
+  const settled = countConnections()
+  console.log(settled.join())
+  expect(Math.min(...settled)).toBeGreaterThanOrEqual(4)
+
+  await team.advance(1200 * SECOND)
+  expect(countConnections()).toEqual(settled)
 })

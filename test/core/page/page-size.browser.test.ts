@@ -5,7 +5,7 @@ import type { Page, Route } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
-import { ChatPage } from '../../support/pages/chat-page.ts'
+import { ChatPage, hidePostQuantum } from '../../support/pages/chat-page.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 /**
@@ -39,19 +39,6 @@ afterAll(async () => {
 })
 
 const filesOf = (page: Page) => chat.scriptsOf(page).files
-
-function hidePostQuantum(): void {
-  Reflect.deleteProperty(SubtleCrypto, 'supports')
-
-  const { importKey } = SubtleCrypto.prototype
-  SubtleCrypto.prototype.importKey = function (this: SubtleCrypto, ...args: [string]) {
-    if (args[0].startsWith('raw-')) {
-      return Promise.reject(new TypeError('unknown format'))
-    }
-
-    return Reflect.apply(importKey, this, args)
-  }
-}
 
 it('the first message needs only the scripts that the page names', async () => {
   const pages = await chat.openPair(browser, edge.url, withholdLazyScripts)

@@ -18,12 +18,8 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Makes a DHT call, because the client joins the mesh when it first uses the DHT. */
 async function enters(peer: PageClient): Promise<void> {
-  await peer.page.evaluate(
-    async (id) => (await sdk.openDht(tab.waypost)).findPeer(id).catch(() => {}),
-    peer.id,
-  )
+  await peer.page.evaluate(async () => void (await sdk.openDht(tab.waypost, { mesh: true })))
 }
 
 async function hasNeighbours(peer: PageClient, count: number): Promise<void> {

@@ -2,6 +2,7 @@
 
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
+import { openDht } from '../../../client/dht/index.ts'
 import { DhtQueries, type DhtSource } from '../../../client/dht/queries.ts'
 import type { DhtAnswer } from '../../../protocol/dht/types.ts'
 import { codeOf } from '../../support/clients/clients.ts'
@@ -40,7 +41,7 @@ const meshOf = ({ waypost }: DhtPeer) => reportOf(waypost).mesh
 async function neighbours(count: number): Promise<DhtPeer[]> {
   const peers = await openPeers(edge.url, count)
 
-  // A client joins the mesh when it first uses the DHT.
+  // A client in Node joins the mesh when it first uses the DHT.
   for (const { id, dht } of peers) {
     expect(await codeOf(dht.findPeer(id))).toBe('not-found')
   }
@@ -115,6 +116,12 @@ describe("mesh while the edge's DHT is unreachable", () => {
 })
 
 describe('mesh neighbours', () => {
+  it('do not include a client in Node that passes `mesh: false`', async () => {
+    const peer = await openPeer(edge.url)
+    await (await openDht(peer.waypost, { mesh: false })).publish('news', 'only at the edge')
+    expect(meshOf(peer)).toBeUndefined()
+  })
+
   it('are removed when they leave', async () => {
     const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
     await bob.waypost.close()
@@ -147,9 +154,9 @@ describe('DHT search without a result', () => {
       edge: { clock: deviceClock() },
       report: { dropped: () => {}, failure: () => () => undefined },
     }
-    const queries = new DhtQueries(host, sources.edge, sources.mesh)
+    const queries = new DhtQueries(host, sources.edge, () => sources.mesh)
     await queries
-      .findRecord(new Uint8Array(32), 'signed', {
+      .findRecord(new Uint8Array(32), 'name', {
         signal: new AbortController().signal,
         isThorough,
       })

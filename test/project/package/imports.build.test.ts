@@ -69,3 +69,9 @@ it('`waypost/server` loads neither the core of the client nor its cryptography',
   expect(loaded).toContain('chunks/base.js')
   expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
 })
+
+it('`waypost/dht/reader` does not load the core of the client', async () => {
+  const loaded = await loadedBy('client/dht/reader/index.js')
+
+  expect(loaded.filter((name) => /core|noble/.test(name))).toEqual([])
+})

@@ -33,6 +33,20 @@ const POLLING = { polling: 50 }
 /** Returns the files of the package, which take seconds to build. */
 export const bundlePackageOnce = lazy(bundlePackage)
 
+/** Runs in a page before its scripts, and hides the native post-quantum algorithms. */
+export function hidePostQuantum(): void {
+  Reflect.deleteProperty(SubtleCrypto, 'supports')
+
+  const { importKey } = SubtleCrypto.prototype
+  SubtleCrypto.prototype.importKey = function (this: SubtleCrypto, ...args: [string]) {
+    if (args[0].startsWith('raw-')) {
+      return Promise.reject(new TypeError('unknown format'))
+    }
+
+    return Reflect.apply(importKey, this, args)
+  }
+}
+
 export interface LoadedScripts {
   readonly files: readonly string[]
   readonly gzippedBytes: number

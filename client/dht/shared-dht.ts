@@ -1,13 +1,13 @@
-// A thin facade on the DHT, of which each client has one. Its first call loads the implementation
-// (dht.ts) and the mesh. It also applies each call's timeout and signal, so that they cover the
-// time taken to load.
+// The DHT of one client, which all of its handles and other features share. It does nothing until
+// it is used. It joins the mesh if that is wanted, and applies each call's timeout and signal.
 
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
 import { checkOptions, type FeatureHost, loadCode, type OpenHandle, within } from '../core/index.ts'
-import { missingFeatureError } from '../core/internals.ts'
+import { isServer, missingFeatureError } from '../core/internals.ts'
 import type { DhtCallOptions, DhtCalls, KnownPeer, PeersOptions } from './api.ts'
-import type { DhtClient } from './dht.ts'
+import { DhtClient } from './dht.ts'
+import type { Mesh } from './mesh/mesh.ts'
 
 /** Default and maximum number of peers that `dht.peers()` returns. */
 const PEERS_LIMIT_DEFAULT = 8
@@ -22,13 +22,16 @@ export interface DhtExtension {
   findPeers?(limit: number, signal: AbortSignal): Promise<readonly KnownPeer[]>
 }
 
-export class LazyDht {
+export class SharedDht {
   /** The calls for other features, which have no handle. */
   readonly calls = this.createCalls()
   readonly #host: FeatureHost
-  readonly #loadOnce = lazy(() => this.#load())
+  readonly #joinMeshOnce = lazy(() => this.#joinMesh())
+  /** A page does not connect its visitor to strangers unless the application asks for that. */
+  #joinsMeshOnUse = isServer()
+  #mesh: Mesh | undefined
   #extension: DhtExtension = {}
-  /** Undefined until the first call has loaded it. */
+  /** Undefined until the first call. */
   #client: DhtClient | undefined
 
   constructor(host: FeatureHost) {
@@ -39,7 +42,16 @@ export class LazyDht {
     this.#extension = { ...this.#extension, ...extension }
   }
 
-  /** Returns this client's unexpired announcement, if it has one. This does not load the DHT. */
+  /** Overrides the platform's default. A client that has joined the mesh stays until it closes. */
+  async chooseMesh(isWanted: boolean): Promise<void> {
+    this.#joinsMeshOnUse = false
+
+    if (isWanted) {
+      await this.#joinMeshOnce()
+    }
+  }
+
+  /** Returns this client's unexpired announcement, if it has one. */
   ownAnnouncement(): Verified<SignedRecord> | undefined {
     return this.#client?.announcement
   }
@@ -109,8 +121,8 @@ export class LazyDht {
   }
 
   /**
-   * Applies `timeoutMs` and `signal` to the whole call, including the time taken to load the
-   * implementation. The other options are validated by the implementation.
+   * Applies `timeoutMs` and `signal` to the whole call, including the time taken to load code.
+   * `DhtClient` validates the other options.
    */
   async #call<Options extends DhtCallOptions, Result>(
     method: keyof DhtCalls,
@@ -127,25 +139,32 @@ export class LazyDht {
     const limits = { timeoutMs, signal, closed: this.#host.signal, progressAtMs }
 
     return within(method, limits, async (callSignal) => {
-      const dht = await this.#loadOnce()
+      if (this.#joinsMeshOnUse) {
+        await this.#joinMeshOnce()
+      }
+
+      // A value is verified by its hash, so `get` asks for the edge's time only if it needs more.
+      if (method !== 'get') {
+        await this.#host.edge.clock.ready()
+      }
+
       this.#host.signal.throwIfAborted()
       callSignal.throwIfAborted()
 
-      return action(dht, { ...options, signal: callSignal })
+      this.#client ??= new DhtClient(this.#host, () => this.#mesh, this.#extension.storedBytesMax)
+      return action(this.#client, { ...options, signal: callSignal })
     })
   }
 
-  async #load(): Promise<DhtClient> {
+  async #joinMesh(): Promise<void> {
     const host = this.#host
-    const [{ DhtClient }, { openMesh }] = await Promise.all([
-      loadCode(() => import('./dht.ts')),
+    const [{ openMesh }] = await Promise.all([
       loadCode(() => import('./mesh/mesh.ts')),
       host.edge.clock.ready(),
     ])
 
     host.signal.throwIfAborted()
-    this.#client = new DhtClient(host, openMesh(host.waypost), this.#extension.storedBytesMax)
-    return this.#client
+    this.#mesh = openMesh(host.waypost)
   }
 }
 
