@@ -15,7 +15,7 @@ type Peer = Awaited<ReturnType<typeof openPeer>>
 type Call = (dht: Dht) => Promise<unknown>
 
 async function openPeer(team: Team, userId: string, options: DhtOptions = { mesh: true }) {
-  const tab = await team.device(userId).open({ identity: undefined })
+  const tab = await team.device(userId).open({ identity: undefined, relayOnly: false })
   const dht = await tab.run((waypost) => team.sdk.openDht(waypost, options))
   const run = <Result>(call: (dht: Dht) => Promise<Result>) => tab.run(() => call(dht))
 
