@@ -8,6 +8,7 @@ import { broadcastIdle, broadcastLoad } from './broadcast.ts'
 import { laptop, sameMachine, script, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
+import { dhtEdge, dhtVisit } from './dht.ts'
 import { reopening, typing } from './documents.ts'
 import { distantChat, distantFile, lossyFile, nearbyFile } from './file.ts'
 import { joinNewRoom, joinNewVisitor } from './join.ts'
@@ -45,6 +46,8 @@ const ALL: readonly Benchmark[] = [
   lossyFile,
   distantChat,
   attachment,
+  dhtVisit,
+  dhtEdge,
   streamRelay,
   streamDirect,
   mail,
