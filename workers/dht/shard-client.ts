@@ -235,11 +235,11 @@ async function queryClosest(
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
 /**
- * Extra rows written in each shard that a request touches. The shard updates the owner's usage,
- * sets an alarm and reports metrics, both when it stores a record and when it deletes it. The
- * number was measured with isolated writes, which is the worst case.
+ * Extra rows for each shard that a request touches. The shard updates the owner's usage when it
+ * stores a record and when it deletes it, and the ledger records the charge. All records share the
+ * shard's sweeps, whose own rows `SHARD_SWEEP_PAUSE_MS` bounds.
  */
-const ROWS_PER_SHARD = 8
+const ROWS_PER_SHARD = 3
 /** Space taken by a row's keys and timestamps. */
 const ROW_BYTES = 160
 /**

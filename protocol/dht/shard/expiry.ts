@@ -3,7 +3,7 @@
 // rows written, whereas an occasional scan of all rows costs only about 1% as much as those extra
 // writes.
 
-import { NEVER } from '../../core/base/units.ts'
+import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import type { ShardConfig } from './config.ts'
 import { Quota } from './quota.ts'
 import type { ShardStore, SweepCursor } from './types.ts'
@@ -15,8 +15,10 @@ import type { ShardStore, SweepCursor } from './types.ts'
 const SHARD_SWEEP_ROWS = 1_000
 /**
  * Minimum time between sweeps. Expired records are never served, so deleting them is not urgent.
+ * The pause also bounds the five rows that each sweep's alarm and report write, for which nobody is
+ * charged: sixteen shards write at most 1,920 of them a day.
  */
-export const SHARD_SWEEP_PAUSE_MS = 900_000
+export const SHARD_SWEEP_PAUSE_MS = HOUR_MS
 
 const FIRST_PAGE: SweepCursor = { table: 'records', after: undefined }
 

@@ -253,7 +253,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
 
 it('gives each user of a closed edge one budget, regardless of the addresses that they use', async () => {
   await using edge = await startCloudEdge({
-    vars: { ...CLOSED, BUDGET_SCALE: '0.002' },
+    vars: { ...CLOSED, BUDGET_SCALE: '0.001' },
     cloud: FAST,
   })
   const put = async (userId: string, address: string) => {

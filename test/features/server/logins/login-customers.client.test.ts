@@ -293,7 +293,7 @@ describe('budgets', () => {
       codeOf((await openDht(user)).put(crypto.getRandomValues(new Uint8Array(10))))
 
     // This is one write for each user.
-    await edge.deploy({ vars: { BUDGET_SCALE: '0.0025' } })
+    await edge.deploy({ vars: { BUDGET_SCALE: '0.00125' } })
     await exhaust('initech', write)
     expect(await tryAs('umbrella', 'user-0', write)).toBe('none')
 
@@ -301,14 +301,14 @@ describe('budgets', () => {
     expect(health).toMatchObject({ status: 'ok', budget: { lowNetworks: ['initech'] } })
     expect(health.warning).toContain('1 network')
 
-    await edge.deploy({ vars: { BUDGET_SCALE: '1', USER_BUDGET_SCALE: '0.0025' } })
+    await edge.deploy({ vars: { BUDGET_SCALE: '1', USER_BUDGET_SCALE: '0.00125' } })
     expect(await tryAs('initech', 'user-0', write)).toBe('quota')
     expect(await tryAs('initech', 'newcomer', write)).toBe('none')
     expect((await getJson('/health', AS_ADMIN)).warning).toBeUndefined()
   })
 
   it('are shared on an open edge, where strangers can invent networks', async () => {
-    const vars = { TOKEN_SECRET: null, NETWORKS: '*', USER_BUDGET_SCALE: '0.0025' }
+    const vars = { TOKEN_SECRET: null, NETWORKS: '*', USER_BUDGET_SCALE: '0.00125' }
     await edge.deploy({ vars })
     const url = edge.urlFrom('203.0.113.7')
     async function writeIn(network: string) {
