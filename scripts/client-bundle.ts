@@ -34,13 +34,15 @@ const SHARED_WITH_SERVER = [
 
 /**
  * The further modules of the core that `waypost/dht/reader` uses. It must not load the client for
- * them either, which the same test checks.
+ * them either, which imports.build.test.ts checks too.
  */
 const SHARED_WITH_READER = [
   'client/core/base/deadline.ts',
   'client/core/base/options.ts',
   'client/core/edge/edge-client.ts',
   'client/core/identity/suite-options.ts',
+  'protocol/core/base/formats/codec.ts',
+  'protocol/core/base/units.ts',
   'protocol/core/crypto/probes.ts',
   'protocol/core/identity/keys.ts',
   'protocol/core/identity/peer-id.ts',
@@ -133,7 +135,12 @@ function groupsFor(use: ClientBundleOptions['use']) {
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
     groupOf('verifying', sharedWithReader),
-    groupOf('core', [join(root, 'client/create-client.ts')]),
+    // With pure-aead.ts in it, the ciphers that load later import this chunk. Vite would otherwise
+    // split off what they share with it, which costs a chat 1.6 kB and two more files.
+    groupOf('core', [
+      join(root, 'client/create-client.ts'),
+      join(root, 'protocol/core/crypto/pure-aead.ts'),
+    ]),
   ]
 }
 

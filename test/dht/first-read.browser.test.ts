@@ -1,4 +1,8 @@
-import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { build } from 'esbuild'
+import { convertV4MiniflareOptions, Miniflare } from 'miniflare'
+import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { root } from '../../scripts/paths.ts'
+import { sourceConfig } from '../../scripts/source-edge.ts'
 import { TestBrowser } from '../support/pages/browser.ts'
 import { ChatPage, hidePostQuantum } from '../support/pages/chat-page.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
@@ -86,4 +90,33 @@ it('a page without a client makes one request for each read, and loads ML-DSA on
   expect(await page.evaluate(`dht.resolve('${author}', 'latest')`)).toMatchObject({ value: cid })
   expect(requests).toHaveLength(2)
   expectScriptsWithin(READER_WITH_ML_DSA_BYTES_MAX)
+})
+
+it('a Worker reads without a client, over the network and through a service binding', async () => {
+  const contents = `import { createDhtReader } from './client/dht/reader/index.ts'
+    const edge = '${edge.url}'
+    const overNetwork = createDhtReader({ edge })
+
+    export default {
+      async fetch(request, env) {
+        const bound = createDhtReader({ edge, fetch: (url, init) => env.EDGE.fetch(url, init) })
+        const { value } = await overNetwork.resolve('${author}', 'latest')
+        return new Response(String(await bound.get(value)))
+      },
+    }`
+  const stdin = { contents, resolveDir: root }
+  const { outputFiles } = await build({ stdin, bundle: true, format: 'esm', write: false })
+
+  const worker = new Miniflare(
+    convertV4MiniflareOptions({
+      modules: [{ type: 'ESModule', path: 'worker.js', contents: outputFiles[0]!.text }],
+      compatibilityDate: sourceConfig().compatibility_date,
+      serviceBindings: { EDGE: { external: { address: new URL(edge.url).host, http: {} } } },
+      cf: false,
+    }),
+  )
+  onTestFinished(() => worker.dispose())
+
+  const read = async () => (await fetch(await worker.ready)).text()
+  expect(await Promise.all([read(), read()])).toEqual(['1,2,3', '1,2,3'])
 })

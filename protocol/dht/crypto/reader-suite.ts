@@ -8,8 +8,8 @@ import { createProbes, type SuiteOptions } from '../../core/crypto/probes.ts'
 import type { Hash, Signatures } from '../../core/crypto/suite.ts'
 import { nativeHash, nativeMlDsa } from '../../core/crypto/webcrypto.ts'
 
-const importClassical = () => import('../../core/crypto/noble-classical.ts')
-const importNoble = () => import('../../core/crypto/noble.ts')
+const importClassical = () => import('../../core/crypto/pure-ed25519.ts')
+const importMlDsa = () => import('../../core/crypto/pure-ml-dsa.ts')
 
 export async function chooseHash({ subtle, load }: Required<SuiteOptions>): Promise<Hash> {
   return subtle ? nativeHash(subtle) : (await load(importClassical)).pureHash
@@ -20,7 +20,7 @@ export async function chooseSignatures(options: Required<SuiteOptions>): Promise
   const probes = subtle && createProbes(subtle, supports)
 
   const hasMlDsa = subtle && (await probes?.canSignWith(nativeMlDsa(subtle)))
-  const mlDsa = hasMlDsa ? nativeMlDsa(subtle) : (await load(importNoble)).pureMlDsa(random)
+  const mlDsa = hasMlDsa ? nativeMlDsa(subtle) : (await load(importMlDsa)).pureMlDsa(random)
 
   const hasEd25519 = subtle && (await probes?.hasCurve('Ed25519'))
   const ed25519 = hasEd25519 ? nativeEd25519(subtle) : (await load(importClassical)).pureEd25519

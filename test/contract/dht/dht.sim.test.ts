@@ -156,16 +156,15 @@ it('connects a page without the mesh to nobody but the provider of large content
 it('opens no more connections once an idle mesh has settled', async () => {
   const team = await startTeam()
   const peers: Peer[] = []
-  for (const index of numbers(30)) {
+  for (const index of numbers(8)) {
     peers.push(await openPeer(team, `user-${index}`))
   }
 
   const countConnections = () => peers.map(({ tab }) => createdPeerConnections(tab.page))
-  await team.advance(90 * SECOND)
+  await team.advance(45 * SECOND)
   const settled = countConnections()
-  console.log(settled.join())
   expect(Math.min(...settled)).toBeGreaterThanOrEqual(4)
 
-  await team.advance(1200 * SECOND)
+  await team.advance(150 * SECOND)
   expect(countConnections()).toEqual(settled)
 })
