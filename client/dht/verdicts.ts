@@ -1,5 +1,5 @@
 // Verifies the answers of the edge and the mesh, for a client (queries.ts) and for a reader without
-// one (reader/) alike.
+// one (reader.ts) alike.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type VerifyingSuite, verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'

@@ -4,7 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { openSuite } from '../../client/core/identity/open-suite.ts'
 import { BLOCK_CHUNK_BYTES } from '../../client/dht/content/unixfs.ts'
-import { createDhtReader, type DhtReader } from '../../client/dht/reader/index.ts'
+import { createDhtReader, type DhtReader } from '../../client/dht/reader.ts'
 import { concat, utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

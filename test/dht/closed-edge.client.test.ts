@@ -3,7 +3,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Tokens } from '../../client/core/edge/tokens.ts'
 import { openDht } from '../../client/dht/index.ts'
-import { createDhtReader } from '../../client/dht/reader/index.ts'
+import { createDhtReader } from '../../client/dht/reader.ts'
 import { Republisher } from '../../client/dht/republisher.ts'
 import { createToken } from '../../client/features/server/index.ts'
 import { codeOf, openClient } from '../support/clients/clients.ts'

@@ -8,9 +8,9 @@ import { ChatPage, hidePostQuantum } from '../support/pages/chat-page.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
 
 /** These limits catch regressions, so each is 3% above what we last measured. */
-const CLIENT_BYTES_MAX = 1
-const READER_BYTES_MAX = 1
-const READER_WITH_ML_DSA_BYTES_MAX = 1
+const CLIENT_BYTES_MAX = 118_300
+const READER_BYTES_MAX = 17_200
+const READER_WITH_ML_DSA_BYTES_MAX = 28_100
 
 const WITH_CLIENT = `import { createClient } from 'waypost'
 import { openDht } from 'waypost/dht'
@@ -64,7 +64,7 @@ async function visit(app: ChatPage, options = {}, prepare = () => {}) {
     get: () => page.evaluate(`dht.get('${cid}').then(String)`),
     expectScriptsWithin(bytesMax: number) {
       const { files, gzippedBytes } = app.scriptsOf(page)
-      expect.soft(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(bytesMax)
+      expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(bytesMax)
     },
   }
 }
@@ -93,7 +93,7 @@ it('a page without a client makes one request for each read, and loads ML-DSA on
 })
 
 it('a Worker reads without a client, over the network and through a service binding', async () => {
-  const contents = `import { createDhtReader } from './client/dht/reader/index.ts'
+  const contents = `import { createDhtReader } from './client/dht/reader.ts'
     const edge = '${edge.url}'
     const overNetwork = createDhtReader({ edge })
 

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { DhtCallOptions } from '../../client/dht/index.ts'
-import { createDhtReader } from '../../client/dht/reader/index.ts'
+import { createDhtReader } from '../../client/dht/reader.ts'
 import { codeOf } from '../support/clients/clients.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
 

@@ -71,7 +71,7 @@ it('`waypost/server` loads neither the core of the client nor its cryptography',
 })
 
 it('`waypost/dht/reader` does not load the core of the client', async () => {
-  const loaded = await loadedBy('client/dht/reader/index.js')
+  const loaded = await loadedBy('client/dht/reader.js')
 
   expect(loaded.filter((name) => /core|noble/.test(name))).toEqual([])
 })

@@ -4,25 +4,25 @@
 // It requests and verifies a record with the same functions as `openDht()`. Whatever it imports
 // ends up in a page that only reads, so it must not import rooms, links or identities.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import type { Signatures } from '../../../protocol/core/crypto/suite.ts'
-import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { chooseHash, chooseSignatures } from '../../../protocol/dht/crypto/reader-suite.ts'
-import { nameKey } from '../../../protocol/dht/crypto/record-signature.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
+import type { Signatures } from '../../protocol/core/crypto/suite.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { chooseHash, chooseSignatures } from '../../protocol/dht/crypto/reader-suite.ts'
+import { nameKey } from '../../protocol/dht/crypto/record-signature.ts'
 import {
   type ParsedSignedRecord,
   readSignedRecord,
-} from '../../../protocol/dht/records/signed-record.ts'
-import type { Key } from '../../../protocol/dht/types.ts'
-import { type CallOptions, checkOptions, wallClockMs, within } from '../../core/index.ts'
-import { checkNetwork, getSuiteOptions, parseEdgeUrl } from '../../core/internals.ts'
-import type { AnyCid, ResolvedName } from '../api.ts'
-import { contentOf, parseContentAddress, RAW } from '../content/cids.ts'
-import { type DhtEdge, fetchRecord } from '../edge-source.ts'
-import { noSuchRecordError } from '../errors.ts'
-import { decodeNameValue, nameToSalt } from '../names.ts'
+} from '../../protocol/dht/records/signed-record.ts'
+import type { Key } from '../../protocol/dht/types.ts'
+import { type CallOptions, checkOptions, wallClockMs, within } from '../core/index.ts'
+import { checkNetwork, getSuiteOptions, parseEdgeUrl } from '../core/internals.ts'
+import type { AnyCid, ResolvedName } from './api.ts'
+import { contentOf, parseContentAddress, RAW } from './content/cids.ts'
+import { type DhtEdge, fetchRecord } from './edge-source.ts'
+import { noSuchRecordError } from './errors.ts'
+import { decodeNameValue, nameToSalt } from './names.ts'
 import {
   checkRecord,
   type FoundRecord,
@@ -30,9 +30,9 @@ import {
   toGetRequest,
   toVerdict,
   valueOrThrow,
-} from '../verdicts.ts'
+} from './verdicts.ts'
 
-export { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+export { hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 
 /** The options of `createDhtReader()`. */
 export interface DhtReaderOptions {
