@@ -28,9 +28,11 @@ import { openStage } from './stage.ts'
 import { Visitor } from './visitors.ts'
 
 const KAD = 'kad-dht'
-/** The size of our mesh, and of kad-dht's network. */
-const NODES = 30
-const NODES_PER_PAGE = 10
+/**
+ * The size of our mesh, and of kad-dht's network. Thirty nodes of kad-dht kept a core busy, which
+ * delayed all contestants.
+ */
+const NODES = 12
 const READ_MS_MAX = 60_000
 /** A visitor's scripts and connections are counted this long after its first read. */
 const COUNTED_AFTER_MS = 5_000
@@ -135,14 +137,12 @@ async function measureVisit(newPage: NewPage, { put, urlOf }: Contestant) {
 }
 
 async function startMesh(newPage: NewPage, url: string): Promise<void> {
-  for (let count = 0; count < NODES; count += NODES_PER_PAGE) {
-    progress.show(`starting the mesh, which has ${count} of ${NODES} nodes`)
-    const page = await newPage()
-    await page.goto(url)
+  const page = await newPage()
+  await page.goto(url)
 
-    for (let added = 0; added < NODES_PER_PAGE; added++) {
-      await page.evaluate(() => addMeshNode())
-    }
+  for (let count = 1; count <= NODES; count++) {
+    progress.show(`starting node ${count} of the mesh`)
+    await page.evaluate(() => addMeshNode())
   }
 }
 
