@@ -33,6 +33,22 @@ const SHARED_WITH_SERVER = [
 ]
 
 /**
+ * The further modules of the core that `waypost/dht/reader` uses. It must not load the client for
+ * them either, which imports.build.test.ts checks too.
+ */
+const SHARED_WITH_READER = [
+  'client/core/base/deadline.ts',
+  'client/core/base/options.ts',
+  'client/core/edge/edge-client.ts',
+  'client/core/identity/suite-options.ts',
+  'protocol/core/base/formats/codec.ts',
+  'protocol/core/base/units.ts',
+  'protocol/core/crypto/probes.ts',
+  'protocol/core/identity/keys.ts',
+  'protocol/core/identity/peer-id.ts',
+]
+
+/**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
  * inline them. So the package does that itself. Each pass resolves one more level of constants that
  * are derived from others.
@@ -112,12 +128,19 @@ function groupsFor(use: ClientBundleOptions['use']) {
   }
 
   const shared = SHARED_WITH_SERVER.map((path) => join(root, 'protocol/core', path))
+  const sharedWithReader = SHARED_WITH_READER.map((path) => join(root, path))
 
   return [
     // An application that imports only `identities` or `WaypostError` needs no more than this.
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
-    groupOf('core', [join(root, 'client/create-client.ts')]),
+    groupOf('verifying', sharedWithReader),
+    // With pure-aead.ts in it, the ciphers that load later import this chunk. Vite would otherwise
+    // split off what they share with it, which costs a chat 1.6 kB and two more files.
+    groupOf('core', [
+      join(root, 'client/create-client.ts'),
+      join(root, 'protocol/core/crypto/pure-aead.ts'),
+    ]),
   ]
 }
 
