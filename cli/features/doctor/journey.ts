@@ -23,8 +23,8 @@ import { CommandError, showProgress } from '../../terminal.ts'
 
 /**
  * An object can hibernate after ten idle seconds (December 2026,
- * developers.cloudflare.com/durable-objects/concepts/durable-object-lifecycle/). A room is idle only after
- * its first sweep, which comes within ten seconds of a join. The next is at least 19 seconds later.
+ * developers.cloudflare.com/durable-objects/concepts/durable-object-lifecycle/). A room is idle
+ * only after its first sweep, which comes within ten seconds of a join.
  */
 const SILENCE_MS = 22_000
 /** A call that takes longer fails its step. This is not a goal, so it is generous. */
