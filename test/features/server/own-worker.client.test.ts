@@ -37,6 +37,9 @@ it('lists and reaches the members of a room, without asking the hook', async () 
   expect(await call('online', name)).toMatchObject({ result: [{ userId: 'ada' }] })
   await call('send', 'toasts', 'deployed', { to: { room: name } })
   await expect.poll(() => senders).toEqual([SERVER_USER_ID])
+
+  // The backend must have left before a later test deploys, or the room keeps an alarm for it.
+  await edge.advance(5_000)
 })
 
 it("the hook cannot give a user the server's id", async () => {
