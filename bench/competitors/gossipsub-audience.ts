@@ -6,7 +6,7 @@ import type { Audience } from '../audience.ts'
 import { createSubscriber, TOPIC } from './topic-gossipsub.ts'
 
 /**
- * Gossipsub does not find peers by itself. Each node dials those at these distances on a ring, which
+ * Gossipsub does not find peers by itself. Each node dials at these distances on a ring, which
  * gives it the six neighbours that gossipsub aims for.
  */
 const DISTANCES = [1, 4, 11]

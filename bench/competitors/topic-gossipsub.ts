@@ -1,4 +1,4 @@
-// A gossipsub subscriber as a browser would have it. The benchmark loads this as a page to count its
+// A gossipsub subscriber as a browser would have it. The benchmark loads this page to count its
 // scripts, and gossipsub-audience.ts runs it in Node, where it can accept connections.
 
 import { gossipsub } from '@libp2p/gossipsub'
