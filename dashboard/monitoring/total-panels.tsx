@@ -71,7 +71,7 @@ export function StatusPanel({ health, everyMs }: StatusProps) {
   return (
     <Panel id="status" title="Status" class="status-panel" beside={summary}>
       {value && <Tiles {...value} />}
-      {value && <p class="empty">{describeEstimates(value)}</p>}
+      {value && <p class="estimates">{describeEstimates(value)}</p>}
     </Panel>
   )
 }
