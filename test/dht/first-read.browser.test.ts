@@ -1,3 +1,6 @@
+// Tests what a first read from the DHT costs a page that Vite has built from the package, and that
+// reading without a client also works in a Worker.
+
 import { build } from 'esbuild'
 import { convertV4MiniflareOptions, Miniflare } from 'miniflare'
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'

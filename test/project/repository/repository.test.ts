@@ -122,6 +122,8 @@ describe('the dependencies', () => {
         'protocol/experimental/dag/crypto/wire.ts',
         // A join advances the room key before the next entry of the log is handled.
         'protocol/core/crypto/password-proofs.ts',
+        'protocol/core/crypto/pure-ed25519.ts',
+        'protocol/core/crypto/pure-ml-dsa.ts',
       ]),
     )
   })
