@@ -123,7 +123,6 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     this.#alarm = new Alarm(ctx, { mayBePending: ctx.getWebSockets().length > 0 })
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'TOPIC_RELAYS',
-      bindingForBans: 'TOPIC_RELAYS',
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
       // If a close event woke the object, the machine has never seen that socket. We pass the
