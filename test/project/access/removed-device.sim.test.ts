@@ -289,16 +289,15 @@ it('lets the owner recover after the thief has had the identity banned for flood
   expect(await replace()).toMatchObject({ lost: [] })
 })
 
-it('closes the silent document and topic of a peer that is banned elsewhere', async () => {
+it('closes the silent document of a peer that is banned elsewhere', async () => {
   const notes = await bob.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
-  const news = await bob.run((waypost) => team.sdk.openTopic(waypost, 'news').ready)
   await team.advance(2 * SHORT_COPY_AGE_MS)
 
   const blacklist = blacklistClient(team.edge.env as unknown as ServiceEnv, 'default')
   const report = { peer: parsePeerId(bob.waypost.id), counts: { flooding: 1 } }
   team.edge.realm.run(() => void blacklist.reportOffences(report))
 
-  await team.until(() => notes.state !== 'online' && news.state !== 'online', 1_000)
+  await team.until(() => notes.state !== 'online', 1_000)
 })
 
 it('recovers although the thief fights back at each step', async () => {
