@@ -106,7 +106,7 @@ export class ActiveRoom {
         metadata: NO_BYTES,
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
-        hearsDirectly: (member) => owner.links.findByEndpoint(member)?.isDirectAlive ?? false,
+        hearsDirectly: (member) => owner.links.findByEndpoint(member)?.isKnownOnline ?? false,
         ...connectionOptions,
       },
       (event) => this.#onEvent(event),

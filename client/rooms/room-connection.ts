@@ -34,7 +34,7 @@ export interface RoomConnectionOptions {
   readonly firstJoinWithinMs: number
   /** Treats a member that has lost its socket as gone, instead of waiting for it to return. */
   readonly dropsLostMembers?: boolean
-  /** True if the member answers on a direct link. */
+  /** True if the member says on a direct link that it is online. */
   readonly hearsDirectly: (member: KnownMember) => boolean
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void

@@ -53,15 +53,11 @@ describe('a sleeping room', () => {
     await team.until(() => ada.room.peers.length === 0, 9 * MINUTE + 41 * SECOND)
   })
 
-  it('keeps a member that has silently lost only the edge, while its direct link works', async () => {
+  it('notices a member that has silently lost only the edge, although its link works', async () => {
     const { team, ada, bob } = await startQuietPair(OPEN_EDGE, DIRECT_GUEST)
 
     bob.tab.page.refusedUntilMs = Number.POSITIVE_INFINITY
     bob.tab.page.breakConnections({ page: true, edge: false })
-    await team.advance(5 * MINUTE)
-    expect(ada.room.peers).toMatchObject([{ state: 'connected' }])
-
-    bob.tab.page.suspend()
     await team.until(() => ada.room.peers.length === 0, 45 * SECOND)
   })
 })

@@ -274,6 +274,10 @@ export class PeerLink implements Endpoint {
     return this.#machine.isDirectAlive
   }
 
+  get isKnownOnline(): boolean {
+    return this.#machine.isKnownOnline
+  }
+
   /** When the direct carrier was last known to work. Undefined unless one is open. */
   get directAliveAtMs(): number | undefined {
     return this.#machine.direct?.aliveAtMs(nowMs())

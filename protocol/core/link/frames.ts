@@ -77,7 +77,8 @@ export const PART = t.union({
   },
   datagram: { number: u64, data: t.sized(t.rest) },
   ping: { sentAt: u64 },
-  pong: { sentAt: u64 },
+  /** `isRelayUp` is false if the sender has lost the edge, which the edge may not have noticed. */
+  pong: { sentAt: u64, isRelayUp: t.flag },
   /** A fragment has overtaken an earlier one, so no acknowledgement can cover it yet. */
   early: { lane, number: u64 },
 })

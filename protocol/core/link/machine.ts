@@ -194,6 +194,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #lanes = new Map<Lane, OutgoingLane>()
   /** Undefined while no relay can reach the endpoint. */
   #relayWindowBytes: number | undefined
+  #isPeersRelayUp = true
 
   #canSeal = false
   #canOpen = false
@@ -227,6 +228,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   get isDirectAlive(): boolean {
     return this.direct !== undefined && this.direct.silentSinceMs === undefined
+  }
+
+  /** True if the peer answers on the direct carrier, and says there that it has the edge too. */
+  get isKnownOnline(): boolean {
+    return this.isDirectAlive && this.#isPeersRelayUp
   }
 
   get #prefersDirect(): boolean {
@@ -474,10 +480,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         }
         return
 
-      case 'ping':
-        return this.#enqueue(via, 'control', [{ kind: 'pong', sentAt: part.sentAt }])
+      case 'ping': {
+        const isRelayUp = this.#relayWindowBytes !== undefined
+        return this.#enqueue(via, 'control', [{ kind: 'pong', sentAt: part.sentAt, isRelayUp }])
+      }
 
       case 'pong': {
+        this.#isPeersRelayUp = part.isRelayUp
+
         const roundTripMs = Math.max(0, nowMs - part.sentAt / TICKS_PER_MS)
         if (via === 'relay') {
           this.relayRoundTripMs = smoothed(this.relayRoundTripMs, roundTripMs)

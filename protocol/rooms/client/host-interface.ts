@@ -34,7 +34,7 @@ export interface RoomClientConfig {
    * suits features that use a room only to find peers.
    */
   readonly dropsLostMembers?: boolean
-  /** True if the member answers on a direct link, so that the room need not check on it. */
+  /** True if the member says on a direct link that it is online, so the room need not check. */
   readonly hearsDirectly: (member: KnownMember) => boolean
 }
 
