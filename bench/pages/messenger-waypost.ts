@@ -15,7 +15,8 @@ run(async (query, onMessage) => {
   channel.on('message', onMessage)
 
   const { id } = await waypost.ready
-  while (waypost.status().report?.mail?.state !== 'open') {
+  const getReport = (): { mail?: { state: string } } => waypost.status().report ?? {}
+  while (getReport().mail?.state !== 'open') {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS))
   }
 

@@ -236,6 +236,7 @@ export class ApplicationDocument {
   readonly #update = (): void => {
     const { resource, local } = this
     const status = this.engine?.replica.status
+    const isCurrent = status?.isSynced && this.engine?.replica.live.hasHeardOthers
     const error = this.#findError()
 
     // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
@@ -247,11 +248,8 @@ export class ApplicationDocument {
       } else {
         void resource.end(error)
       }
-    } else if (
-      resource.isReady ||
-      (status ? status.isSynced || local.hadContent : this.#earlyStorage)
-    ) {
-      resource.setState(status?.isSynced && !this.#offlineRoom ? 'online' : 'offline', error, true)
+    } else if (resource.isReady || (status ? isCurrent || local.hadContent : this.#earlyStorage)) {
+      resource.setState(isCurrent && !this.#offlineRoom ? 'online' : 'offline', error, true)
     } else {
       resource.setState('loading', error)
     }

@@ -76,11 +76,12 @@ export class OpenDocuments {
       }
     })
 
-    // A hidden page may never run again.
+    // A hidden page may never run again. A closing one gets more time if it starts at its first sign.
     const page = globalThis.document
     page?.addEventListener('visibilitychange', () => page.hidden && this.#flush(), {
       signal: host.signal,
     })
+    globalThis.addEventListener?.('beforeunload', () => this.#flush(), { signal: host.signal })
 
     // Signing out sends what it can, and then checks the storage for unsent edits.
     extendCore(host, {

@@ -147,7 +147,9 @@ export class AppendSchedule {
       return LONG_AGO_MS
     }
 
+    // Someone who has stopped may be about to quit, so their last edit is as prompt as any other.
     return Math.min(
+      (this.#keystrokesAtMs[0] as number) + APPEND_PERIOD_MS,
       earliestKeystrokeAtMs + TYPING.windowMs,
       this.#inMemorySinceMs + COMMIT_WAIT_MS,
       this.#typingPeriodEndMs(backlog),

@@ -157,6 +157,8 @@ export function parseSender(bytes: Uint8Array): Sender | undefined {
 export const TIMED_PRESENCE = t.record({
   /** On the sender's own clock. A presence on a link can overtake one that the edge relays. */
   sentAtMs: t.u48,
+  /** True if this answers a join, and so follows the sender's edits that are not in the log. */
+  isAnswer: t.flag,
   /** CBOR, or empty if the sender is leaving. */
   encoded: t.rest,
 })

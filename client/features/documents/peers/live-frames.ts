@@ -23,7 +23,7 @@ import {
   TIMED_PRESENCE,
 } from '../../../../protocol/features/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
-import { nowMs, oncePerMicrotask, setAlarm } from '../../../core/index.ts'
+import { type Alarm, nowMs, oncePerMicrotask, setAlarm } from '../../../core/index.ts'
 import { getExtensions } from '../../../core/internals.ts'
 import { reportUncaught } from '../local-document.ts'
 import type { Replica } from '../replica.ts'
@@ -34,6 +34,9 @@ import type { DocumentPresence } from './presence.ts'
 
 /** Where an update has come from. `edge` includes live edits that have taken a direct link. */
 export type UpdateSource = 'local' | 'edge' | SyncPeer
+
+/** How long a newcomer waits for the others. One may be frozen, or have no presence to send. */
+const ANSWER_WAIT_MS = 1_500
 
 export class LiveFrames {
   readonly presence: DocumentPresence
@@ -52,6 +55,12 @@ export class LiveFrames {
    * socket, which the edge may have closed for the same reason.
    */
   isMuted = false
+
+  /**
+   * The log lacks what people have just typed, so a document is not current until the others have
+   * answered our first join with those edits, or we have given up on them.
+   */
+  hasHeardOthers = false
 
   /** Sends our presence soon. Call it whenever somebody may lack it. */
   readonly announce = throttle(LIVE_PERIOD_MS.presence, () =>
@@ -74,6 +83,10 @@ export class LiveFrames {
 
   /** True until the edge has relayed a presence of ours, with which it names us to a newcomer. */
   #needsIntroduction = true
+
+  /** The addresses of the clients that have answered our first join. */
+  readonly #answered = new Set<number>()
+  #answerDeadline: Alarm | undefined
 
   /** What `reviewPath` and `handleAclChange` have last seen. */
   #wasDirect = false
@@ -99,6 +112,7 @@ export class LiveFrames {
     await this.#outgoing.settled()
 
     this.#isClosed = true
+    this.#answerDeadline?.cancel()
     this.peers?.close()
   }
 
@@ -162,7 +176,8 @@ export class LiveFrames {
       return
     }
 
-    const timed = encode(TIMED_PRESENCE, { sentAtMs: nowMs(), encoded })
+    const isAnswer = this.#needsIntroduction
+    const timed = encode(TIMED_PRESENCE, { sentAtMs: nowMs(), isAnswer, encoded })
     const seal = (keys: EpochKeys) => keys.seal(presenceUse(self.id), timed)
     this.#sendLive('presence', seal)
     this.enqueue(this.#outgoing, () => this.peers?.forwardPresence(seal))
@@ -174,6 +189,8 @@ export class LiveFrames {
       return
     }
 
+    const isAnswer = this.#needsIntroduction
+
     this.enqueue(this.#outgoing, async () => {
       const { keys, acl } = this.#replica.members
       const { epoch } = acl
@@ -182,13 +199,13 @@ export class LiveFrames {
         return
       }
 
-      const needsEdge = kind === 'edit' ? this.isMuted : this.#needsIntroduction
+      const needsEdge = isAnswer || (kind === 'edit' && this.isMuted)
       if (!needsEdge && this.peers?.trySendToEveryone({ kind, epoch, sealed })) {
         return
       }
 
       this.#replica.connection?.send(documentFrame(kind, 0, sealed))
-      if (kind === 'presence') {
+      if (kind === 'presence' && isAnswer) {
         this.#needsIntroduction = false
       }
     })
@@ -196,12 +213,13 @@ export class LiveFrames {
 
   /** Nobody can apply our later live edits without these, which may be another writer's. */
   readonly #repeat = oncePerMicrotask(() => {
-    this.announce()
-
     const unlogged = this.otherClientCount > 0 && mergeOldest(this.#replica.local.copy.pending)
     if (unlogged) {
       this.#sendEdits([unlogged])
     }
+
+    // This comes last, because it tells a newcomer that our answer is complete.
+    this.announce()
   })
 
   /** Call this when we may have gained or lost the direct link to a connected client. */
@@ -336,7 +354,13 @@ export class LiveFrames {
 
         const use = presenceUse(sender.id)
         const timed = await this.#decrypt((keys) => keys.open(use, relayed.sealed))
-        return presence.receive(number, sender, timed, 'relay')
+        presence.receive(number, sender, timed, 'relay')
+
+        if (!this.hasHeardOthers && decode(TIMED_PRESENCE, timed).isAnswer) {
+          this.#answered.add(number)
+          this.#reviewAnswers()
+        }
+        return
       }
 
       default:
@@ -374,6 +398,9 @@ export class LiveFrames {
     this.#setCutOff(false)
     this.#repeat()
 
+    this.#answerDeadline ??= setAlarm(nowMs() + ANSWER_WAIT_MS, () => this.#stopAwaitingAnswers())
+    this.#reviewAnswers()
+
     this.peers?.joinHiddenRoomIfShared()
     getExtensions(replica.host).onDocumentJoin?.(replica.id)
   }
@@ -382,9 +409,24 @@ export class LiveFrames {
     this.presence.forgetRoute(address)
     this.#setOtherClientCount(Math.max(0, this.otherClientCount - 1))
 
+    this.#answered.delete(address)
+    this.#reviewAnswers()
+
     if (this.#writers.delete(address)) {
       this.#replica.dispatch({ kind: 'writerLeft' })
     }
+  }
+
+  #reviewAnswers(): void {
+    if (!this.hasHeardOthers && this.#answered.size >= this.otherClientCount) {
+      this.#stopAwaitingAnswers()
+    }
+  }
+
+  #stopAwaitingAnswers(): void {
+    this.hasHeardOthers = true
+    this.#answerDeadline?.cancel()
+    this.#replica.events.emit('status')
   }
 
   handleEdgeLoss(): void {

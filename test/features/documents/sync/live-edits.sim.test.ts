@@ -170,7 +170,7 @@ describe("a typist's edits", () => {
       pass(frame)
     }
 
-    for (const pauseSeconds of [2, 9, 1, 6, 12, 3, 8, 5, 10, 2]) {
+    for (const pauseSeconds of [2, 4, 1, 3, 4, 3, 4, 1, 4, 2, 3, 4, 4, 2]) {
       await typePhrase(...[bob, ada].slice(0, count))
       await team.advance(pauseSeconds * SECOND)
     }
@@ -180,6 +180,24 @@ describe("a typist's edits", () => {
     expect(gapsMs.length).toBeGreaterThan(2)
     expect(Math.min(...gapsMs)).toBeGreaterThan(20 * SECOND)
     expect(Math.max(...gapsMs)).toBeLessThan(30 * SECOND)
+  })
+
+  it('are saved five seconds after the last key', async () => {
+    const { team, bob, typePhrase } = await startPair()
+    await typePhrase(bob)
+    await typePhrase(bob)
+
+    await team.until(() => bob.document.saved === 'edge', 5 * SECOND)
+  })
+
+  it('do not keep a newcomer waiting if the typist is frozen', async () => {
+    const { scene, team, bob, invitation } = await startPair()
+    const tab = await scene.openTab('carol')
+    bob.tab.page.suspend()
+
+    const startedAtMs = team.world.nowMs
+    await openCopy(tab, invitation)
+    expect(team.world.nowMs - startedAtMs).toBeLessThan(3 * SECOND)
   })
 
   it('do not delay lone edits, a large edit, sync() or close()', async () => {
@@ -233,8 +251,11 @@ describe("a typist's edits", () => {
     await typePhrase(bob)
     bob.tab.crash()
 
-    const carol = await openCopy(tab, invitation)
-    await team.until(() => carol.text === bob.text, SECOND)
+    const textAtReady = await tab.run(async (waypost) => {
+      const { doc } = await team.sdk.openPrivateDocument(waypost, invitation).ready
+      return doc.getText().toString()
+    })
+    expect(textAtReady).toBe(bob.text)
     expect(log.head.seq).toBe(1)
 
     await team.until(() => log.head.seq > 1, 17 * SECOND)

@@ -175,7 +175,10 @@ it('knows its own user by the time that it is online', async () => {
 
 function sealPresence({ keys, tab }: HostileClient, presence?: object) {
   const encoded = presence ? encodeCbor([presence], 'message') : new Uint8Array()
-  return keys.seal(presenceUse(tab.waypost.id), encode(TIMED_PRESENCE, { sentAtMs: 0, encoded }))
+  return keys.seal(
+    presenceUse(tab.waypost.id),
+    encode(TIMED_PRESENCE, { sentAtMs: 0, isAnswer: false, encoded }),
+  )
 }
 
 it("the edge cannot pass off one member's presence as another's", async () => {
