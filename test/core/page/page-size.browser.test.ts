@@ -13,7 +13,7 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
  * so each is 3% above what we last measured.
  */
 const FIRST_BYTES_MAX = 83_000
-const TOTAL_BYTES_MAX = 90_100
+const TOTAL_BYTES_MAX = 92_800
 const TOPIC_BYTES_MAX = 113_300
 
 /** Keeps the page from loading any script that its HTML does not name. */

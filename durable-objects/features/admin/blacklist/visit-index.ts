@@ -7,6 +7,7 @@ import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
 import { readScales, type ScaleSettings } from '../../../../protocol/core/edge/budget/limits.ts'
 import {
+  ANY_PEER,
   addVisits,
   rowOf,
   toPeerPrefix,
@@ -65,23 +66,33 @@ export class VisitIndex implements VisitService {
   }
 
   async announceBan(network: string, peer: Uint8Array): Promise<number> {
-    const nowMs = Date.now()
-    this.#kv.put(LAST_BAN_KEY, nowMs)
+    this.#kv.put(LAST_BAN_KEY, Date.now())
 
-    const peerPrefix = toPeerPrefix(peer)
-    const visits: Visit[] = []
-    for (const [, row] of this.#kv.list<Visit[]>({ prefix: ROW_PREFIX })) {
-      visits.push(...row.filter((visit) => visit.peerPrefix === peerPrefix))
-    }
-
-    const latestFirst = visits
-      .filter(({ name, untilMs }) => untilMs > nowMs && networkOfRoom(name) === network)
-      .sort((one, other) => other.untilMs - one.untilMs)
+    // Strangers can add many visits of any peer, so those come last, and need not succeed.
+    const own = this.#findVisits(network, peer)
+    const all = [...own, ...this.#findVisits(network, ANY_PEER)]
     const outcomes = await Promise.all(
-      latestFirst.slice(0, OBJECTS_CALLED_MAX).map((visit) => this.#notify(visit)),
+      all.slice(0, OBJECTS_CALLED_MAX).map((visit) => this.#notify(visit)),
     )
 
-    return latestFirst.length - outcomes.filter(Boolean).length
+    return own.filter((_, index) => !outcomes[index]).length
+  }
+
+  /** Returns one visit for each object, the latest first. */
+  #findVisits(network: string, peer: Uint8Array): Visit[] {
+    const peerPrefix = toPeerPrefix(peer)
+    const byObject = new Map<string, Visit>()
+
+    for (const [, row] of this.#kv.list<Visit[]>({ prefix: ROW_PREFIX })) {
+      for (const visit of row) {
+        const isCurrent = visit.peerPrefix === peerPrefix && visit.untilMs > Date.now()
+        if (isCurrent && networkOfRoom(visit.name) === network) {
+          byObject.set(`${visit.binding} ${visit.name}`, visit)
+        }
+      }
+    }
+
+    return [...byObject.values()].sort((one, other) => other.untilMs - one.untilMs)
   }
 
   /** Deletes the rows that nobody writes any more, so that no visit is kept for long. */

@@ -8,6 +8,7 @@
 import type { ObjectAddress } from '../../../../protocol/core/access/grant.ts'
 import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
 import { NEVER } from '../../../../protocol/core/base/units.ts'
+import { isAccount, splitAccount } from '../../../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
   FETCH_PAUSE_MS,
@@ -15,11 +16,12 @@ import {
   SHORT_COPY_AGE_MS,
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import {
+  ANY_PEER,
   type Visitor,
   type VisitReceipt,
   visitsClient,
 } from '../../../../protocol/features/admin/blacklist/visits.ts'
-import type { BanRecipient, SocketHost } from '../../../core/feature.ts'
+import type { BanRecipient, ConnectedPeer, SocketHost } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 
 const NO_RECEIPT: VisitReceipt = { coveredForMs: 0, sinceBanMs: 0 }
@@ -33,6 +35,12 @@ const dueTimesMs = new BoundedMap<string, number>(REMEMBERED_OBJECTS_MAX)
 
 /** Enforces a copy of the list that is younger than this. Resolves to false if there is none. */
 type EnforceList = (maxAgeMs: number) => Promise<boolean>
+
+/** Without a known address, as in local development, visitors are spread over the accounts. */
+function toVisitor({ peer, payer }: ConnectedPeer): Visitor {
+  const account = isAccount(payer) ? splitAccount(payer).accountId : (peer.at(-1) as number)
+  return { peer, account }
+}
 
 export class VisitReporter {
   readonly #env: ServiceEnv
@@ -57,8 +65,8 @@ export class VisitReporter {
     return dueTimesMs.get(this.#key) ?? 0
   }
 
-  add(visitor: Visitor): void {
-    this.#unreported.push(visitor)
+  add(peer: ConnectedPeer): void {
+    this.#unreported.push(toVisitor(peer))
     this.reportIfDue()
   }
 
@@ -70,14 +78,23 @@ export class VisitReporter {
 
   async #report(): Promise<void> {
     const newcomers = this.#unreported.splice(0)
-    const isRenewal = Date.now() >= this.dueAtMs
+
+    // After a refusal the next report is due soon, so a newcomer causes another try for everyone.
+    const isRenewal = Date.now() >= this.dueAtMs - LONG_COPY_AGE_MS
     const othersDueAtMs = isRenewal ? NEVER : this.dueAtMs
 
     // Until we have the receipt, nothing is certain.
     this.#isReporting = true
     dueTimesMs.delete(this.#key)
 
-    const receipt = await this.#send(isRenewal ? this.#recipient.listPeers() : newcomers)
+    const listEveryone = () => this.#recipient.listPeers().map(toVisitor)
+    let receipt = await this.#send(isRenewal ? listEveryone() : newcomers)
+
+    // Whoever has some allowance left pays for the visit that stands for the refused ones.
+    if (receipt.coveredForMs === 0) {
+      const accounts = new Set(listEveryone().map(({ account }) => account))
+      receipt = await this.#send([...accounts].map((account) => ({ peer: ANY_PEER, account })))
+    }
 
     // A copy is dated by its arrival, so one from just after a ban may still lack it.
     const maxAgeMs = Math.min(SHORT_COPY_AGE_MS, receipt.sinceBanMs - FETCH_PAUSE_MS)

@@ -6,8 +6,7 @@
 
 import type { ObjectAddress } from '../../../core/access/grant.ts'
 import { toBase64url } from '../../../core/base/formats/encoding.ts'
-import { HOUR_MS, NEVER } from '../../../core/base/units.ts'
-import { isAccount, type Payer, splitAccount } from '../../../core/edge/budget/payer.ts'
+import { HOUR_MS, NEVER, NO_BYTES } from '../../../core/base/units.ts'
 import { type ServiceEnv, serviceClient } from '../../../core/edge/service-object.ts'
 
 export const VISIT_MS = 6 * HOUR_MS
@@ -26,9 +25,16 @@ const ROW_VISITS_MAX = 3_200
 /** This much of an id tells peers apart. A collision would only cause a needless call. */
 const PEER_PREFIX_BYTES = 6
 
+/**
+ * A visit of this peer brings every ban to its object. Otherwise a peer could delay its own ban by
+ * using up its allowance.
+ */
+export const ANY_PEER = NO_BYTES
+
 export interface Visitor {
   readonly peer: Uint8Array
-  readonly payer: Payer
+  /** The budget account whose allowance the visit uses. */
+  readonly account: number
 }
 
 export interface Visit extends ObjectAddress {
@@ -57,14 +63,9 @@ export function toPeerPrefix(peer: Uint8Array): string {
   return toBase64url(peer.subarray(0, PEER_PREFIX_BYTES))
 }
 
-/** Without a known address, as in local development, visitors are spread over the accounts. */
-function accountOf({ peer, payer }: Visitor): number {
-  return isAccount(payer) ? splitAccount(payer).accountId : (peer.at(-1) as number)
-}
-
 /** All visits of a payer are in one row, where they can be counted. */
 export function rowOf(visitor: Visitor): number {
-  return accountOf(visitor) % ROW_COUNT
+  return visitor.account % ROW_COUNT
 }
 
 /** Adds visits to their row. The returned `row` is undefined if it need not be written. */
@@ -90,7 +91,7 @@ export function addVisits(
       continue
     }
 
-    const account = accountOf(visitor)
+    const { account } = visitor
     const others = row.filter((visit) => visit !== known)
     const ownCount = others.filter((visit) => visit.account === account).length
     if (ownCount >= PAYER_VISITS_MAX * payerScale || others.length >= ROW_VISITS_MAX) {

@@ -48,7 +48,21 @@ describe('a ban', () => {
     await team.until(() => ada.room.peers.length === 0 && bob.room.state === 'closed', SECOND)
   })
 
-  it('takes at most five minutes if the peer has used up its allowance of visits', async () => {
+  it('is as prompt if only the banned peer has used up its allowance of visits', async () => {
+    const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.01' } })
+    for (let visit = 0; visit < 2; visit++) {
+      await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
+    }
+
+    const bob = await join(team, 'bob', DIRECT_GUEST)
+    const ada = await join(team, 'ada', DIRECT_GUEST)
+    await team.advance(MINUTE)
+
+    await ban(team, bob)
+    await team.until(() => ada.room.peers.length === 0, SECOND)
+  })
+
+  it('takes at most five minutes if everyone has used up their allowance of visits', async () => {
     const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.005' } })
     await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
     const { ada, bob } = await fillRoom(team, 3, DIRECT_GUEST)
