@@ -60,7 +60,9 @@ export class Inbox {
   constructor(context: LeaderContext, stored: StoredInbox, onSpaceFreed: () => void) {
     this.#context = context
     this.#onSpaceFreed = onSpaceFreed
-    this.#machine = new InboxMachine(stored, context.host.edge.clock.dateMs)
+    this.#machine = new InboxMachine(stored, context.host.edge.clock.dateMs, (peer) =>
+      this.#findAccount(peer),
+    )
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
@@ -113,6 +115,21 @@ export class Inbox {
   close(): void {
     this.#closing.abort()
     this.#runner.stop()
+  }
+
+  /**
+   * A user can invent identities, so all peers without a known user share one account. Without
+   * logins that would be everybody, so each peer then has its own.
+   */
+  #findAccount(peer: PeerId): string {
+    const { host, users } = this.#context
+    const { table } = users.pins
+    const userId = table.findByKey(peer)?.userId ?? table.findOwnerOfReplacedKey(peer)
+    if (userId !== undefined) {
+      return `user ${userId}`
+    }
+
+    return host.waypost.userId === undefined ? peer : 'unknown'
   }
 
   *#findOffered(from: PeerId, id: string): Iterable<InboxMessage> {

@@ -53,13 +53,13 @@ import {
  */
 export const SEQUENCES_PER_PEER_MAX = 64
 
-/** At this limit, the peer with the most sequences loses its least recently used one. */
+/** At this limit, the account with the most sequences loses its least recently used one. */
 const SEQUENCES_MAX = 4 * MAIL_PEERS_MAX
 
 /** After this long without a message, a sequence has none left that its sender could repeat. */
 const SEQUENCE_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
 
-/** Beyond either limit, the sender with the most loses its oldest, and is asked to repeat it. */
+/** Beyond either limit, the account with the most loses its oldest, and is asked to repeat it. */
 export const HELD_PARTS_MAX = 1_000
 const HELD_BYTES_MAX = 16 * MIB
 
@@ -112,8 +112,12 @@ type Verdict =
   | { readonly kind: 'wait'; readonly untilDateMs: number }
   | { readonly kind: 'drop' }
 
+/** Names the account that a peer's mail counts towards. Peers with the same one share its limits. */
+type FindAccount = (peer: PeerId) => string
+
 export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #toDateMs: ToWallClock
+  readonly #findAccount: FindAccount
 
   /** The least recently used sequence comes first. */
   readonly #sequences = new Map<string, InboxSequence>()
@@ -144,8 +148,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #changed = new Set<InboxSequence>()
 
   /** The machine resumes the stored work at its first input. */
-  constructor(stored: StoredInbox, toDateMs: ToWallClock) {
+  constructor(stored: StoredInbox, toDateMs: ToWallClock, findAccount: FindAccount) {
     this.#toDateMs = toDateMs
+    this.#findAccount = findAccount
     this.#waiting = stored.messages.toSorted((one, other) => one.number - other.number)
     this.#heldParts = new Map(stored.parts.map((held) => [partKey(held), held]))
 
@@ -354,7 +359,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    */
   #limitHeld(): void {
     while (shareOfLimit([...this.#heldParts.values()]) > 1) {
-      const held = oldestOfHeaviestSender(this.#heldParts.values(), shareOfLimit)
+      const held = this.#oldestOfHeaviestAccount(this.#heldParts.values(), shareOfLimit)
       this.#removePart(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
@@ -363,6 +368,20 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         this.#changed.add(sequence)
       }
     }
+  }
+
+  /**
+   * Chooses what to evict, so that whoever has filled a shared space makes room in it. A new sender
+   * may share an account with invented identities, but what those have left here is older.
+   */
+  #oldestOfHeaviestAccount<Item extends { readonly from: PeerId }>(
+    items: Iterable<Item>,
+    weigh: (group: readonly Item[]) => number,
+  ): Item {
+    const groups = [...Map.groupBy(items, ({ from }) => this.#findAccount(from)).values()]
+    const [heaviest] = groups.sort((one, other) => weigh(other) - weigh(one))
+
+    return heaviest?.[0] as Item
   }
 
   #removePart(held: HeldPart): void {
@@ -415,8 +434,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
     const remaining = new Set([...this.#unclaimed].filter((message) => !this.#evicted.has(message)))
     while (inboxShare([...remaining]) > UNCLAIMED_SHARE_MAX) {
-      // The sender whose messages fill the most of the inbox loses its oldest one.
-      const message = oldestOfHeaviestSender(remaining, inboxShare)
+      // The account whose messages fill the most of the inbox loses its oldest one.
+      const message = this.#oldestOfHeaviestAccount(remaining, inboxShare)
       remaining.delete(message)
       this.#evicted.add(message)
       this.#effects.push({ kind: 'evict', message })
@@ -561,7 +580,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     if (fromPeer.length >= SEQUENCES_PER_PEER_MAX) {
       this.#forgetSequence(fromPeer[0] as InboxSequence)
     } else if (all.length >= SEQUENCES_MAX) {
-      this.#forgetSequence(oldestOfHeaviestSender(all, (sequences) => sequences.length))
+      this.#forgetSequence(this.#oldestOfHeaviestAccount(all, (sequences) => sequences.length))
     }
   }
 
@@ -616,17 +635,6 @@ function shareOfLimit(parts: readonly HeldPart[]): number {
 function inboxShare(messages: readonly InboxMessage[]): number {
   const bytes = messages.reduce((sum, { data }) => sum + data.length, 0)
   return Math.max(messages.length / INBOX_MESSAGES_MAX, bytes / MAIL_INBOX_BYTES_MAX)
-}
-
-/** Chooses what to evict, so that whoever has filled a shared space makes room in it. */
-function oldestOfHeaviestSender<Item extends { readonly from: PeerId }>(
-  items: Iterable<Item>,
-  weigh: (group: readonly Item[]) => number,
-): Item {
-  const groups = [...Map.groupBy(items, ({ from }) => from).values()]
-  const [heaviest] = groups.sort((one, other) => weigh(other) - weigh(one))
-
-  return heaviest?.[0] as Item
 }
 
 export function saveSequence(sequence: InboxSequence): InboxEffect {

@@ -21,8 +21,10 @@ import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 const ADA = 'ada' as PeerId
 const MALLORY = 'mallory' as PeerId
 
+const findAccount = (peer: PeerId) => ([ADA, MALLORY].includes(peer) ? peer : 'unknown')
+
 function openInbox(sequences: InboxSequence[] = []) {
-  return new InboxMachine({ sequences, parts: [], messages: [] }, (nowMs) => nowMs)
+  return new InboxMachine({ sequences, parts: [], messages: [] }, (nowMs) => nowMs, findAccount)
 }
 
 function arrival(
@@ -107,6 +109,20 @@ it("does not let one sender's incomplete messages push out those of another", ()
 
   expect(countDeliveries(inbox, [arrival(ADA, {}, { index: 1, count: 2 })])).toBe(1)
 })
+
+it.each([ADA, 'a new sender' as PeerId])(
+  'assembles a message from %s after invented identities have filled the space for parts',
+  (sender) => {
+    const inbox = openInbox()
+    const flood = Array.from({ length: HELD_PARTS_MAX }, (_, index) =>
+      arrival(`invented ${index}` as PeerId, {}, { count: 2 }),
+    )
+    countDeliveries(inbox, flood)
+
+    const parts = [0, 1, 2].map((index) => arrival(sender, {}, { index, count: 3 }))
+    expect(parts.map((part) => countDeliveries(inbox, [part]))).toEqual([0, 0, 1])
+  },
+)
 
 it("does not let many peers' sequences push out the record of what another has delivered", () => {
   const sequence = (from: string, id: string): InboxSequence => ({

@@ -58,6 +58,7 @@ class Receiver {
         messages: [...saveMessage.values()],
       },
       dateMs,
+      (peer) => peer,
     )
   }
 }
