@@ -336,11 +336,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     batch: Uint8Array,
     context: PutContext,
     payer: Payer,
-  ): Promise<PutRoute | { readonly kind: 'put'; readonly outcome: BatchOutcome }> {
+  ): Promise<PutRoute & { readonly outcome?: BatchOutcome }> {
     const route = await routePut(this.#hash, this.listing(), target)
     const isOurs = route.kind === 'slot' && route.slot === 0
 
-    return isOurs ? { kind: 'put', outcome: await this.put(batch, context, payer) } : route
+    return isOurs ? { ...route, outcome: await this.put(batch, context, payer) } : route
   }
 
   /**

@@ -35,7 +35,15 @@ const StoredEnvelope = s.object(
   },
   'StoredEnvelope',
 )
-const StoredEnvelopes = s.object({ stored: s.list(StoredEnvelope) }, 'StoredEnvelopes')
+const StoredEnvelopes = s.object(
+  {
+    stored: s.list(StoredEnvelope),
+    hasNewUnreadable: s.optional(
+      s.described('The device list names unreadable envelopes that `listVersion` did not', s.flag),
+    ),
+  },
+  'StoredEnvelopes',
+)
 const EnvelopePage = s.object(
   {
     messages: s.list(
@@ -68,7 +76,7 @@ export const envelopeRoutes: Routes = {
     query: {
       ...mailboxQuery,
       listVersion: s.described(
-        'Refuse the put unless the device list has this version',
+        'Refuse the put if the devices have changed since this version of their list',
         s.base64url,
       ),
     },
@@ -177,10 +185,11 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
   const answer = await getFirstMailbox(c, owner).putOrRoute(target, batch, context, payer)
 
   switch (answer.kind) {
-    case 'put':
-      return answerPut(c, answer.outcome)
-    case 'slot':
-      return answerPut(c, await getMailboxInSlot(c, owner, answer.slot).put(batch, context, payer))
+    case 'slot': {
+      const outcome =
+        answer.outcome ?? (await getMailboxInSlot(c, owner, answer.slot).put(batch, context, payer))
+      return answerPut(c, outcome, answer.hasNewUnreadable)
+    }
     case 'unknownDevice':
       return refuseUnknownDevice(c)
     case 'devicesChanged': {
@@ -190,7 +199,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
   }
 }
 
-function answerPut(c: EdgeContext, result: BatchOutcome): Response {
+function answerPut(c: EdgeContext, result: BatchOutcome, hasNewUnreadable: boolean): Response {
   if (!result.ok) {
     const { reason, retryAfterMs } = result
     const [status, problem] = PUT_ERRORS[reason]
@@ -206,7 +215,7 @@ function answerPut(c: EdgeContext, result: BatchOutcome): Response {
   )
 
   const hasNew = stored.some(({ known }) => !known)
-  return c.json({ stored }, hasNew ? 201 : 200)
+  return c.json({ stored, ...(hasNewUnreadable && { hasNewUnreadable }) }, hasNew ? 201 : 200)
 }
 
 async function readEnvelopes(c: EdgeContext): Promise<Response> {

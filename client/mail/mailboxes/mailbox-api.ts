@@ -80,7 +80,7 @@ export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 
 
 export interface PutOptions {
   readonly accessKey: Uint8Array | undefined
-  /** If set, the edge refuses the put unless the peer's list of devices still has this version. */
+  /** If set, the edge refuses the put if the peer's devices have changed since this version. */
   readonly listVersion?: string | undefined
   /** If this is set, we fall back on another proof when the mailbox refuses the access key. */
   onWrongKey?(accessKey: Uint8Array): Promise<void>
@@ -91,7 +91,12 @@ export type PutAnswer =
    * The first `count` envelopes were stored, and the others have no outcome yet. The mailbox will
    * delete the very first one at `firstExpiresAtMs`.
    */
-  | { readonly kind: 'stored'; readonly count: number; readonly firstExpiresAtMs: number }
+  | {
+      readonly kind: 'stored'
+      readonly count: number
+      readonly firstExpiresAtMs: number
+      readonly hasNewUnreadable: boolean
+    }
   | PutRefusal
 
 export interface PutRefusal {
@@ -252,7 +257,12 @@ export class MailboxApi {
       const { expiresAt } = stored[0]
       const firstExpiresAtMs = Number.isSafeInteger(expiresAt) ? expiresAt : Infinity
 
-      return { kind: 'stored', count, firstExpiresAtMs }
+      return {
+        kind: 'stored',
+        count,
+        firstExpiresAtMs,
+        hasNewUnreadable: body.hasNewUnreadable === true,
+      }
     }
 
     // A success that echoes no id cannot have come from the mailbox.

@@ -130,6 +130,7 @@ export class EnvelopeWriter {
     const unsent = [...sealedParts]
     const storedParts: Part[] = []
     let repeatDateMs: number | undefined
+    let hasNewUnreadable = false
 
     while (!endsWithWholeMessage(storedParts)) {
       const envelopes = unsent.map(({ envelope }) => envelope)
@@ -140,6 +141,7 @@ export class EnvelopeWriter {
 
       const firstEnvelope = envelopes[0] as SealedEnvelope
       repeatDateMs ??= this.#findDateToPutAgain(firstEnvelope, answer.firstExpiresAtMs)
+      hasNewUnreadable ||= answer.hasNewUnreadable
 
       const justStored = unsent.splice(0, answer.count)
       storedParts.push(...justStored.map(({ part }) => part))
@@ -150,7 +152,7 @@ export class EnvelopeWriter {
     }
 
     const lastPart = storedParts.at(-1) as Part
-    return { kind: 'stored', through: lastPart.header.number, repeatDateMs }
+    return { kind: 'stored', through: lastPart.header.number, repeatDateMs, hasNewUnreadable }
   }
 
   /**

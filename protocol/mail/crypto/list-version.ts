@@ -23,9 +23,10 @@ export async function tagListing(
 
   const mailboxTags = await Promise.all(activeIds.map(tagMailbox))
 
-  // A new report of an unreadable message also makes senders fetch the list, which includes it.
-  const version = await shortHash(hash, [mailboxTags, removedAtMs, unreadable.at(-1)])
-  return { mailboxTags, version }
+  // The version has two halves, so that a put can tell which of them has changed.
+  const devicesTag = await shortHash(hash, [mailboxTags, removedAtMs])
+  const unreadableTag = await shortHash(hash, unreadable.slice(-1))
+  return { mailboxTags, devicesTag, version: devicesTag + unreadableTag }
 }
 
 async function shortHash(hash: Hash, value: unknown): Promise<string> {
@@ -40,30 +41,37 @@ export interface PutTarget {
 }
 
 export type PutRoute =
-  | { readonly kind: 'slot'; readonly slot: number }
+  | { readonly kind: 'slot'; readonly slot: number; readonly hasNewUnreadable: boolean }
   | { readonly kind: 'unknownDevice' }
   | { readonly kind: 'devicesChanged' }
 
 /**
  * Finds the mailbox for a put. A sender encrypts one envelope for each device, so with an outdated
  * list it would miss a new device or write to a removed one.
+ *
+ * A new report of an unreadable envelope must not refuse the put, because any sender can cause such
+ * reports. The sender is told of it, and fetches the list afterwards.
  */
 export async function routePut(
   hash: Hash,
   listing: DeviceSummary,
   { device, listVersion }: PutTarget,
 ): Promise<PutRoute> {
+  let hasNewUnreadable = false
+
   if (listVersion !== undefined) {
     if (listing.devices.every(({ isRemoved }) => isRemoved)) {
       return { kind: 'unknownDevice' }
     }
 
-    const { version } = await tagListing(hash, listing)
-    if (version !== listVersion) {
+    const { devicesTag, version } = await tagListing(hash, listing)
+    if (!listVersion.startsWith(devicesTag)) {
       return { kind: 'devicesChanged' }
     }
+
+    hasNewUnreadable = listVersion !== version
   }
 
   const slot = device === undefined ? 0 : slotOfDevice(listing.devices, device)
-  return slot === undefined ? { kind: 'unknownDevice' } : { kind: 'slot', slot }
+  return slot === undefined ? { kind: 'unknownDevice' } : { kind: 'slot', slot, hasNewUnreadable }
 }

@@ -245,7 +245,7 @@ export class RecipientDevices {
       return
     }
 
-    // The edge stores mail only if it names the current version, so our list is still right.
+    // The edge stores mail only if the devices are unchanged, so our list is still right.
     if (outcome.kind === 'stored' && this.list.listVersion !== undefined) {
       this.#markListCurrent(device.putInFlight.newestAtStart, this.#options.toDateMs(nowMs))
     }
@@ -253,7 +253,8 @@ export class RecipientDevices {
     // Unless the refusal was for lack of space, the device may have been replaced by another.
     const mayBeGone =
       outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
-    if (mayBeGone || outcome.kind === 'devicesChanged') {
+    const mayHaveLostMail = outcome.kind === 'stored' && outcome.hasNewUnreadable
+    if (mayBeGone || mayHaveLostMail || outcome.kind === 'devicesChanged') {
       this.isListStale = true
     }
 

@@ -128,6 +128,8 @@ export type PutOutcome =
       readonly kind: 'stored'
       readonly through: number
       readonly repeatDateMs?: number | undefined
+      /** The recipient has reported unreadable envelopes since we fetched its list of devices. */
+      readonly hasNewUnreadable?: boolean
     }
   /** Our list of devices may be out of date, and must be fetched again. */
   | { readonly kind: 'devicesChanged' }

@@ -154,6 +154,27 @@ it("leaves room for others, whichever of a user's devices, identities and proofs
   expect(await sendBurst(await open('ada'), bob.id, 3)).toBe(3)
 })
 
+it('stores a put although junk has just been reported, and fetches the report afterwards', async () => {
+  const ada = await open('ada')
+  const bob = await open('bob')
+  const mallory = await open('mallory')
+  await ada.send('before', { to: bob.id })
+  await putWithLogin(mallory.tab, bob.id)
+  await team.advance(5 * SECOND)
+
+  const answers: string[] = []
+  ada.tab.page.intercept = async (request, forward) => {
+    const response = await forward()
+    answers.push(`${new URL(request.url).pathname.split('/').at(-1)} ${response.status}`)
+    return response
+  }
+
+  await ada.send('after', { to: bob.id })
+  await team.advance(SECOND)
+  expect(answers).toEqual(['messages 201', 'devices 200'])
+  expect(bob.messages).toEqual(['before', 'after'])
+})
+
 it('demands a proof of work from a guest, whose client then provides it', async () => {
   const bob = await open('bob')
   const guest = await open('guest', asGuest)
