@@ -15,6 +15,7 @@ import { backoffMs } from '../../core/base/backoff.ts'
 import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { concat } from '../../core/base/formats/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
+import { KeyedRateLimiter, type Rate } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, MIB, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
@@ -86,6 +87,12 @@ type Grace =
 
 const ACK_RETRY_MAX_MS = HOUR_MS
 
+/**
+ * We pay for acknowledgements, so one account gets at most 488 a day, which is two fifths of a
+ * default budget. They are cumulative, so one that has to wait covers all messages until then.
+ */
+const ACK_RATE: Rate = { burst: 200, perSecond: 1_000 / (5 * MINUTE_MS) }
+
 interface PendingAck {
   /** `NEVER` while the request that sends it is in flight. */
   sendAtMs: number
@@ -144,6 +151,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    * is then put into the sender's mailbox, and is retried with backoff.
    */
   readonly #pendingAcks = new Map<InboxSequence, PendingAck>()
+  readonly #ackLimits = new KeyedRateLimiter(MAIL_PEERS_MAX)
   /** The sequences that have changed since the last `#sendDueAcks`. */
   readonly #changed = new Set<InboxSequence>()
 
@@ -473,9 +481,21 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     for (const [sequence, pending] of this.#pendingAcks) {
       const isInFlight = pending.sendAtMs === NEVER
       if (!isInFlight && (isUrgent || pending.sendAtMs <= nowMs)) {
-        pending.sendAtMs = NEVER
-        this.#sendAck(sequence)
+        this.#sendOrPostponeAck(sequence, pending, nowMs)
       }
+    }
+  }
+
+  #sendOrPostponeAck(sequence: InboxSequence, pending: PendingAck, nowMs: number): void {
+    // A retry was counted at its first attempt.
+    const cost = pending.failures === 0 ? 1 : 0
+    const permit = this.#ackLimits.take(this.#findAccount(sequence.from), ACK_RATE, cost, nowMs)
+
+    if (permit.ok) {
+      pending.sendAtMs = NEVER
+      this.#sendAck(sequence)
+    } else {
+      pending.sendAtMs = nowMs + permit.retryAfterMs
     }
   }
 

@@ -1,7 +1,7 @@
 // Tests the inbox machine's priorities, and its limits against hostile senders.
 
 import { expect, it } from 'vitest'
-import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   findStatus,
@@ -16,7 +16,7 @@ import {
   SEQUENCES_PER_PEER_MAX,
 } from '../../../protocol/mail/inbox/machine.ts'
 import type { Arrival, InboxInput, InboxSequence } from '../../../protocol/mail/inbox/types.ts'
-import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
+import { MAIL_ACK_DELAY_MS, MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 
 const ADA = 'ada' as PeerId
 const MALLORY = 'mallory' as PeerId
@@ -169,4 +169,42 @@ it('refuses only the excess of unclaimed mail, from the sender with the most', (
   dispatch({ kind: 'wake' }, MINUTE_MS)
   dispatch({ kind: 'wake' }, 2 * MINUTE_MS)
   expect(withdrawn).toEqual(Array(100).fill(MALLORY))
+})
+
+it("paces a busy sender's acknowledgements, and keeps those of a long conversation prompt", () => {
+  const inbox = openInbox()
+  const acks: InboxSequence[] = []
+  const acksTo = (peer: PeerId) => acks.filter(({ from }) => from === peer)
+
+  function dispatch(input: InboxInput, nowMs: number): void {
+    for (const effect of inbox.receive(input, nowMs)) {
+      if (effect.kind === 'deliver') {
+        dispatch({ kind: 'finished', message: effect.message, status: 'handled' }, nowMs)
+      } else if (effect.kind === 'sendAck') {
+        const { from, id: sequenceId, revision } = effect.sequence
+        acks.push(effect.sequence)
+        dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, isDone: true }, nowMs)
+      }
+    }
+  }
+
+  // Each sends 50 messages an hour: Ada for five hours, and Mallory all day, in many sequences.
+  for (let number = 1; number <= 1_200; number++) {
+    const nowMs = (number * HOUR_MS) / 50
+    const fields = { number, expiresAtMs: 2 * DAY_MS }
+    const fromMallory = arrival(MALLORY, { ...fields, sequenceId: String(number % 10) })
+    const fromAda = number <= 250 ? [arrival(ADA, fields)] : []
+
+    dispatch({ kind: 'arrived', arrivals: [fromMallory, ...fromAda] }, nowMs)
+    dispatch({ kind: 'wake' }, nowMs + MAIL_ACK_DELAY_MS)
+    expect(acksTo(ADA)).toHaveLength(Math.min(number, 250))
+  }
+
+  expect(acksTo(MALLORY).length).toBeLessThanOrEqual(488)
+
+  while (inbox.wakeAtMs !== undefined) {
+    dispatch({ kind: 'wake' }, inbox.wakeAtMs)
+  }
+
+  expect(acksTo(MALLORY).map(({ ranges }) => findStatus(ranges, 1_200))).toContain('handled')
 })
