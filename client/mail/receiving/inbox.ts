@@ -123,8 +123,7 @@ export class Inbox {
    */
   #findAccount(peer: PeerId): string {
     const { host, users } = this.#context
-    const { table } = users.pins
-    const userId = table.findByKey(peer)?.userId ?? table.findOwnerOfReplacedKey(peer)
+    const userId = users.pins.table.findByKey(peer)?.userId
     if (userId !== undefined) {
       return `user ${userId}`
     }
