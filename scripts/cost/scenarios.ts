@@ -17,6 +17,8 @@ const OFFLINE_MAILS_PER_VISIT = 4
 const MOMENT_MS = 3_000
 /** Objects hibernate and caches expire within this time. */
 const REST_MS = 25_000
+/** A room's alarm deletes the records of those who have left within this time. */
+const CLEAN_UP_MS = 130_000
 /** What an arrival causes has ended after this time. */
 const SETTLE_MS = 90_000
 /** Time allowed after a visit for the remaining reports and alarms that it causes. */
@@ -68,6 +70,8 @@ async function arrive<App extends keyof Apps>(deployment: Deployment, app: App, 
 async function warmUp(deployment: Deployment, app: keyof Apps, users = 1): Promise<void> {
   await arrive(deployment, app, users)
   await deployment.leave()
+  await sleep(MOMENT_MS)
+  await deployment.edge.controls.advance(CLEAN_UP_MS)
 }
 
 async function measure(
@@ -86,7 +90,7 @@ async function measure(
   return { meters, units, chargedRows: (await deployment.chargedRows()) - chargedBefore }
 }
 
-/** The edge's clock jumps only at the end, when no client is left to notice. */
+/** The edge's clock jumps only while no client is there to notice. */
 function measureVisit<App extends keyof Apps>(
   deployment: Deployment,
   app: App,
