@@ -35,7 +35,6 @@ import { renewedPassFrame } from '../core/pass-renewal.ts'
 import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
 import { BAD_REQUEST, BUSY, SocketRequest } from '../core/sockets/upgrade.ts'
-import { closeWith } from '../core/sockets/websocket.ts'
 import { tracedFetch } from '../core/tracing.ts'
 import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
 import { FrameBatcher } from './frame-batcher.ts'
@@ -121,9 +120,16 @@ export class SignalingRoom extends RoomServer<Settings> {
 
     const { server, client } = await this.acceptSocket(this.#connections.createTags(request, join))
     const source = this.#getIpAllowance(request)
-    this.#dispatchJoin({ kind: 'join', join, source }, server, request)
+    const code = this.#dispatchJoin({ kind: 'join', join, source }, server, request)
+    if (code === undefined) {
+      return request.respondWith(client)
+    }
 
-    return request.respondWith(client)
+    // A client in Node gets no close event for a hibernatable socket that we close before it has
+    // sent anything (workerd 1.20261208.1). So we end that one here, and refuse on another.
+    client.accept()
+    client.close()
+    return request.refuse({ code, retryAfterMs: 0 })
   }
 
   #checkJoin(join: JoinFrame, { caller, lease }: SocketRequest): Refusal | undefined {
@@ -269,17 +275,21 @@ export class SignalingRoom extends RoomServer<Settings> {
     this.#run(input, (effect, nowMs) => this.#perform(effect, nowMs))
   }
 
-  /** The machine answers a join with `accept` or `refuseJoin`, which apply to the new socket. */
-  #dispatchJoin(input: RoomInput, socket: WebSocket, request: SocketRequest): void {
+  /** The machine answers a join with `accept`, or with `refuseJoin`, whose code we return. */
+  #dispatchJoin(input: RoomInput, socket: WebSocket, request: SocketRequest) {
+    let refusal: Refusal['code'] | undefined
+
     this.#run(input, (effect, nowMs) => {
       if (effect.kind === 'accept') {
         this.#addMember(effect.member, socket, request)
       } else if (effect.kind === 'refuseJoin') {
-        closeWith(socket, effect.code)
+        refusal = effect.code
       } else {
         this.#perform(effect, nowMs)
       }
     })
+
+    return refusal
   }
 
   /** Runs one input through the machine, and performs its effects as one batch. */

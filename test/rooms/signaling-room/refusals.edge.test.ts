@@ -121,6 +121,10 @@ describe('refused upgrades', () => {
     await deployedWith({ ROOM_PEERS_MAX: 2 }, async () => {
       const [alice, bob] = await pair('full')
       expect(await refusedFor(await RoomSocket.join('full'))).toEqual(fatal('room-full'))
+      await expect
+        .poll(() => runInDurableObject(roomObject('full'), (_, ctx) => ctx.getWebSockets().length))
+        .toBe(2)
+
       bob.close()
       await alice.nextMember('closed')
       await (await RoomSocket.join('full')).welcomed()

@@ -49,7 +49,10 @@ export class ServerSocket {
     return this.#isClosed ? ServerSocket.CLOSING : ServerSocket.OPEN
   }
 
-  accept(): void {}
+  /** A room accepts the client's end of its own socket only to discard it. */
+  accept(): void {
+    this.object?.sockets.delete(this)
+  }
 
   send(data: string | Uint8Array): void {
     if (this.#isClosed) {
