@@ -234,7 +234,15 @@ export class Mailboxes {
    * start and then daily. Unlike an ordinary timer, a lease alarm also counts the time asleep.
    */
   #refreshKeys(): void {
-    this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refreshKeys())
+    this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, async () => {
+      // After a sleep, the edge's clock still shows the old date, at which no key has expired.
+      await this.#host.edge.clock.synchronize()
+
+      if (this.#phase !== 'closed') {
+        this.#refreshKeys()
+      }
+    })
+
     this.#mailState.eraseExpiredKeys().catch(this.#host.report.failure('erasing expired keys'))
 
     for (const mailbox of this.#mailboxes.values()) {
