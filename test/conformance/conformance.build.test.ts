@@ -245,6 +245,14 @@ for (const { platform, partner } of PAIRS) {
       }
     })
 
+    it('waypost/dht/reader resolves a name, and fetches its content', async () => {
+      await meet()
+      await both((peer) => peer.put(500))
+
+      const fetched = await both((peer, other) => peer.getWithoutClient(edge, idOf(other), 500))
+      expect(fetched).toEqual(['500 intact bytes', '500 intact bytes'])
+    })
+
     it('waypost/experimental/compute runs the tasks of a peer in a worker', async () => {
       await meet()
       await both((peer) => peer.openCompute(peer === ada))

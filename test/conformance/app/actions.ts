@@ -6,6 +6,7 @@
 // package.
 
 import { type Attachment, attachments } from '../../../client/attachments.ts'
+import { createDhtReader } from '../../../client/dht/reader.ts'
 import { openDht } from '../../../client/dht.ts'
 import {
   type Agreement,
@@ -151,6 +152,11 @@ export const actions = {
     const dht = await openDht(waypost)
     const record = await dht.resolve(owner, `size-${size}`)
     return summaryOf(await dht.get(String(record?.value)))
+  },
+  async getWithoutClient(edge: string, owner: PeerId, size: number) {
+    const reader = createDhtReader({ edge })
+    const { value } = await reader.resolve(owner, `size-${size}`)
+    return summaryOf(await reader.get(String(value)))
   },
 
   async openCompute(hasWorker: boolean) {

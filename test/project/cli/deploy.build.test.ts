@@ -17,7 +17,7 @@ import { CloudflareApi, TEMPORARY_ACCOUNT, TURN_KEY, type Upload } from './cloud
 const TRACES = {
   agreement: 'so that the room can found a new one',
   ipfs: 'application/vnd.ipfs.ipns-record',
-  parties: 'x-partykit-props',
+  parties: 'unknown party; set the option party to',
   peerjs: 'PeerJS server of Waypost',
   private: '/v1/private/hops',
   tracker: 'WebSocket of a WebTorrent tracker',

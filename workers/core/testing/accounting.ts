@@ -104,7 +104,7 @@ export class ObjectRecord {
     return typeof this.alarm === 'number' ? this.alarm : Number.POSITIVE_INFINITY
   }
 
-  /** When the last hold ended. This is meaningful only while `isBusy` is false. */
+  /** When the instance started or its last hold ended. It means nothing while `isBusy`. */
   get idleSinceMs(): number {
     return this.#idleSinceMs
   }
@@ -142,6 +142,7 @@ export class ObjectRecord {
   markStarted(deploymentVersion: number): void {
     this.markStopped()
     this.#deploymentVersion = deploymentVersion
+    this.#idleSinceMs = Date.now()
   }
 
   /** Called when the instance has been destroyed, together with its timers and sockets. */

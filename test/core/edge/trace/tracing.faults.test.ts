@@ -129,9 +129,9 @@ describe('a traced request', () => {
     }
     const classes = Object.keys(objects).sort()
 
-    // In addition to probing each class, the route calls the ServiceObject twice: once for the
-    // budget and once for the audit.
-    const spans = await spansOfTrace(traceId, 5 + 2 * classes.length)
+    // In addition to probing each class, the route calls the ServiceObject for these.
+    const services = ['the state of the budgets', "the network's usage", 'the audit']
+    const spans = await spansOfTrace(traceId, 1 + 2 * (services.length + classes.length))
     for (const span of spans) {
       expectSound(span)
     }
@@ -149,7 +149,10 @@ describe('a traced request', () => {
     })
 
     expect(calls.map(({ name }) => name).sort()).toEqual(
-      [...classes.map((name) => `${name}.probe`), 'ServiceObject.run', 'ServiceObject.run'].sort(),
+      [
+        ...classes.map((name) => `${name}.probe`),
+        ...services.map(() => 'ServiceObject.run'),
+      ].sort(),
     )
 
     for (const { parentSpanId } of calls) {
@@ -159,8 +162,7 @@ describe('a traced request', () => {
     expect(work.map(({ name }) => name).sort()).toEqual(
       [
         ...classes.map((name) => `${name} handles probe`),
-        'ServiceObject handles run',
-        'ServiceObject handles run',
+        ...services.map(() => 'ServiceObject handles run'),
       ].sort(),
     )
 

@@ -119,6 +119,12 @@ it('ten joins take three reports, the peer count survives hibernation, and an id
 
   // The room's alarm deletes the records of its last members within four minutes.
   await edge.advance(240_000)
+
+  // One more alarm deletes the visits by which a ban would have found them.
+  await edge.resetMeters()
+  await edge.advance(24 * HOUR_MS)
+  expect(await edge.meters()).toMatchObject({ objectRequests: 1, rowsWritten: clients.length })
+
   await edge.resetMeters()
   await edge.advance(24 * HOUR_MS)
   expect(await edge.meters()).toMatchObject({ objectRequests: 0, rowsWritten: 0, awakeMs: 0 })
