@@ -24,6 +24,7 @@ export type {
   ChannelOptions,
   ClientOptions,
   Contact,
+  DebugOptions,
   FileOptions,
   FileResult,
   Handle,

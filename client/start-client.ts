@@ -1,7 +1,7 @@
 // Creates a client from its parts, and opens its features. The application chooses most of those by
 // importing them. The built-ins follow from the client's options instead.
 
-import type { ClientOptions, ReadyWaypost } from './core/api.ts'
+import type { ClientOptions, DebugOptions, ReadyWaypost } from './core/api.ts'
 import { setDeadline } from './core/base/deadline.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { getClient, WaypostClient } from './core/client.ts'
@@ -38,7 +38,7 @@ export async function loadBuiltIns({ mayHaveUser, failsOver, debug }: Needs): Pr
   return Promise.all([
     mayHaveUser ? loadUserChecks() : {},
     failsOver ? loadFailover() : {},
-    debug ? loadDebugLog(debug) : {},
+    debug ? loadDebugLog(debug === true ? {} : debug) : {},
   ])
 }
 
@@ -47,9 +47,9 @@ async function loadFailover(): Promise<BuiltIn> {
   return { checkEdges, open: (waypost) => enableFailover(getClient(waypost).parts.edges) }
 }
 
-async function loadDebugLog(debug: true | ((line: string) => void)): Promise<BuiltIn> {
+async function loadDebugLog(options: DebugOptions): Promise<BuiltIn> {
   const { startDebugLog } = await loadCode(() => import('./core/debug-log.ts'))
-  return { open: (waypost) => startDebugLog(getClient(waypost), debug) }
+  return { open: (waypost) => startDebugLog(getClient(waypost), options) }
 }
 
 /** Resolves when the client is ready. */

@@ -12,7 +12,7 @@ export type {
   Status,
   Waypost,
 } from './api/client.ts'
-export type { ClientOptions } from './api/client-options.ts'
+export type { ClientOptions, DebugOptions } from './api/client-options.ts'
 export type {
   CallOptions,
   Closable,

@@ -204,6 +204,10 @@ export class ClientSender implements ChannelOwner {
     return this.#client.openStream(endpoint)
   }
 
+  get messageLog(): ChannelOwner['messageLog'] {
+    return this.#client.messageLog
+  }
+
   dropped(reason: DropReason): void {
     this.#client.dropped(reason)
   }

@@ -22,6 +22,7 @@ import type { ClientReport, LinkStatus } from './base/status-report.ts'
 import type { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
 import { loadStreams } from './channels/lazy-modules.ts'
+import type { MessageLog } from './channels/owner.ts'
 import type { ClientParts } from './client-parts.ts'
 import type { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
@@ -79,6 +80,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   monitor: Monitor<RoomConnection> | undefined
   /** Set when the reports start to include traces. */
   roomTracer: Tracer | undefined
+  /** Set by the option `debug`. */
+  messageLog: MessageLog | undefined
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
   closedError: WaypostError | undefined
 

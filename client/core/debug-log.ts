@@ -1,23 +1,132 @@
 // The log that the client's option `debug` switches on. It is loaded only then.
 //
-// Nothing else in the client knows about the log. It turns the client's state into a set of named
-// facts, and prints those that have changed, after each `status` event and once a second.
+// The channels tell it of each message. For everything else, it turns the client's state into a set
+// of named facts, and prints those that have changed, after each `status` event and once a second.
 //
 // The facts come from the status report, which has no tokens, keys, presence or messages, and from
 // errors. An error's message is printed as it is, and may quote what the application's own code,
-// such as `token()`, has thrown.
+// such as `token()` or a schema, has put there.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/formats/cbor.ts'
+import type { ContentMessage, Reply } from '../../protocol/core/channels/messages.ts'
+import type { DebugOptions } from './api.ts'
+import { describeRecipient } from './base/endpoint.ts'
+import { report as reportError } from './base/listeners.ts'
+import { checkOptions } from './base/options.ts'
 import type { ClientReport } from './base/status-report.ts'
+import type { MessageLog, Reception } from './channels/owner.ts'
 import type { WaypostClient } from './client.ts'
+import { NO_ROOM } from './link/send-options.ts'
 
 const POLL_MS = 1_000
 
-export function startDebugLog(client: WaypostClient, debug: true | ((line: string) => void)): void {
-  // biome-ignore lint/suspicious/noConsole: the application has asked for this output
-  const print = typeof debug === 'function' ? debug : console.log
-  const log = (text: string) => print(`[waypost ${client.api.connectionId.slice(0, 6)}] ${text}`)
+type Log = (text: string, ...value: [unknown?]) => void
 
+// The console would read a `%` in a peer's channel name as a placeholder.
+// biome-ignore lint/suspicious/noConsole: the application has asked for this output
+const printToConsole: Log = (line, ...value) => console.log('%s', line, ...value)
+
+export function startDebugLog(client: WaypostClient, options: DebugOptions): void {
+  checkOptions('createClient: debug', options, ['values', 'log'])
+
+  const { values = false, log: print = printToConsole } = options
+  const prefix = `[waypost ${client.api.connectionId.slice(0, 6)}]`
+
+  // An application's faulty function must not keep a message from being delivered.
+  const log: Log = (text, ...value) => {
+    try {
+      print(`${prefix} ${text}`, ...value)
+    } catch (error) {
+      reportError(error)
+    }
+  }
+
+  client.messageLog = createMessageLog(log, values)
+  logChanges(client, log)
+}
+
+// ---- messages -----------------------------------------------------------------------------------
+
+function createMessageLog(log: Log, showsValues: boolean): MessageLog {
+  const logged = new WeakSet<object>()
+
+  // We log copies, because the application may change a value before the developer looks at it.
+  const ifShown = (copy: () => unknown): [unknown?] => (showsValues ? [copy()] : [])
+
+  return {
+    // The path is known only once the message has been sent.
+    sent(message, sending) {
+      const { to, size } = message
+      const value = ifShown(() => decodeCbor(encodeCbor([message.value], 'message'))[0])
+
+      sending.then(
+        (via) => {
+          const recipient = to === undefined ? 'everyone' : describeRecipient(to)
+          log(`sent ${describeMessage(message)} to ${recipient}, ${size} bytes, ${via}`, ...value)
+        },
+        (error) =>
+          log(`could not send ${describeMessage(message)}${formatProblem(error)}`, ...value),
+      )
+    },
+
+    received(message, reception) {
+      if (logged.has(message) && reception?.issues === undefined) {
+        return
+      }
+
+      logged.add(message)
+
+      const { endpoint, size, via } = message
+      const what = `${describeMessage(message)} from ${describeRecipient(endpoint)}`
+      const obstacle = reception === undefined ? '' : describeObstacle(reception)
+      const value = ifShown(() => structuredClone(message.value))
+
+      log(`received ${what}, ${size} bytes, ${via}${obstacle}`, ...value)
+    },
+  }
+}
+
+function describeMessage(message: (ContentMessage | Reply) & { readonly room: string }): string {
+  const place = message.room === NO_ROOM ? '' : ` in room '${message.room}'`
+  if (message.kind === 'reply') {
+    const answer = message.hasFailed ? 'refusal of' : 'reply to'
+    return `the ${answer} request ${message.requestNumber}${place}`
+  }
+
+  // A peer chooses the channel's name, and must not be able to forge lines with it.
+  const name = message.kind === 'request' ? `request ${message.requestNumber}` : 'a message'
+  return `${name} on ${JSON.stringify(message.channel)}${place}`
+}
+
+function describeObstacle({ hasListener, issues }: Reception): string {
+  if (Array.isArray(issues)) {
+    return ` - the schema refused it: ${issues.map(describeIssue).join('; ')}`
+  }
+
+  if (issues !== undefined) {
+    return ` - it could not be read: ${issues}`
+  }
+
+  return hasListener ? '' : ' - this channel has no listener, so it waits for one'
+}
+
+/** A complaint as Standard Schema defines it, or whatever a faulty schema has thrown. */
+interface Issue {
+  readonly message?: string
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[]
+}
+
+function describeIssue(issue: Issue | undefined): string {
+  const { message = String(issue), path = [] } = issue ?? {}
+  const keys = path.map((step) => String(typeof step === 'object' ? step.key : step))
+
+  return keys.length === 0 ? message : `${keys.join('.')}: ${message}`
+}
+
+// ---- the client's state -------------------------------------------------------------------------
+
+function logChanges(client: WaypostClient, log: Log): void {
   let printed = new Map<string, string>()
   const update = () => {
     const facts = new Map(listFacts(client))

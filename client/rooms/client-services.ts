@@ -2,6 +2,7 @@
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Endpoint } from '../core/base/endpoint.ts'
+import type { MessageLog } from '../core/channels/owner.ts'
 import type { ClientParts } from '../core/client-parts.ts'
 import type { ClientFeatures, Tracer } from '../core/extensions.ts'
 import type { Links } from '../core/link/links.ts'
@@ -20,6 +21,7 @@ export interface ClientServices {
 export interface SenderServices extends ClientServices {
   readonly features: ClientFeatures | undefined
   readonly roomTracer: Tracer | undefined
+  readonly messageLog: MessageLog | undefined
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 

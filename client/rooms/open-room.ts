@@ -437,6 +437,10 @@ export class OpenRoom implements ChannelOwner {
     return this.#view.client.roomTracer
   }
 
+  get messageLog(): ChannelOwner['messageLog'] {
+    return this.#view.client.messageLog
+  }
+
   dropped(reason: DropReason): void {
     this.#view.client.dropped(reason)
   }

@@ -129,8 +129,16 @@ export interface ClientOptions extends HandleOptions {
    */
   traceparent?(): string | undefined
   /**
-   * Logs changes of the edge, rooms and links, and background failures, to the console or to this
-   * function. It logs no secrets or messages.
+   * Logs each message's channel, peer, size and path, and says if it had no listener or the schema
+   * refused it. It also logs changes of the edge, rooms and links, and background failures.
    */
-  readonly debug?: boolean | ((line: string) => void)
+  readonly debug?: boolean | DebugOptions
+}
+
+/** What the client's option `debug` logs, and where. */
+export interface DebugOptions {
+  /** Also logs what each message contains. Default: false. */
+  readonly values?: boolean
+  /** Gets each line instead of the console. With `values`, a message's value follows its line. */
+  readonly log?: (line: string, value?: unknown) => void
 }

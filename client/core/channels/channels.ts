@@ -245,7 +245,8 @@ export class Channels<From extends Contact> {
    */
   #encodeAndTransmit(message: ContentMessage, options: OwnerSendOptions): Promise<Via> {
     const { kind, channel, id } = message
-    const bytes = encodeMessage(this.owner.room, message)
+    const { room, tracer, messageLog } = this.owner
+    const bytes = encodeMessage(room, message)
     checkSize(kind === 'request' ? 'request' : 'send', bytes, options)
 
     // Only a plain message may wait in a mailbox.
@@ -259,7 +260,8 @@ export class Channels<From extends Contact> {
         ? transmit(bytes, options)
         : loadCompression().then((code) => code.sendCompressed(bytes, options, queue, transmit))
 
-    this.owner.tracer?.traceMessage(message, bytes.length, sending)
+    tracer?.traceMessage(message, bytes.length, sending)
+    messageLog?.sent({ ...message, room, to: options.to, size: bytes.length }, sending)
     return sending
   }
 

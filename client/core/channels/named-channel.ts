@@ -334,6 +334,10 @@ export class NamedChannel<From extends Contact> {
     result: SchemaResult,
   ): void {
     const isBuffered = waiting.bufferedBytes !== undefined
+    this.#channels.owner.messageLog?.received(waiting.message, {
+      hasListener: this.#hasListener(),
+      issues: result.issues,
+    })
 
     if (result.issues !== undefined) {
       validation.state = 'rejected'

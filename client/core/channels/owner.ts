@@ -3,6 +3,7 @@
 // `private` reaches a peer through other peers.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { ContentMessage, Reply } from '../../../protocol/core/channels/messages.ts'
 import type { HandleEvents, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { SharedResource } from '../base/handles.ts'
@@ -20,6 +21,25 @@ export interface OwnerSendOptions extends SendOptions {
 export interface Mailable {
   readonly id: Uint8Array
   readonly channel: string
+}
+
+/** Shows the developer what the channels carry. Only the option `debug` creates one. */
+export interface MessageLog {
+  sent(message: SentMessage, sending: Promise<Via>): void
+  /** This is called again if a waiting message is checked against a new schema. */
+  received(message: ReceivedMessage<ContentMessage | Reply>, reception?: Reception): void
+}
+
+type SentMessage = (ContentMessage | Reply) & {
+  readonly room: string
+  readonly to: To | undefined
+  readonly size: number
+}
+
+export interface Reception {
+  readonly hasListener: boolean
+  /** Why the schema has refused the message, if it has. */
+  readonly issues: unknown
 }
 
 /** Each owner has the members of `EveryOwner`, and those of its own kind. */
@@ -45,6 +65,8 @@ interface EveryOwner {
   openStream(endpoint: Endpoint): Promise<PeerStream>
   /** Counts a discarded message for `status()`. */
   dropped(reason: DropReason): void
+  /** Private routes have none, because it would record who has written to whom. */
+  readonly messageLog?: MessageLog | undefined
 }
 
 interface RoomOnly {

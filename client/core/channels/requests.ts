@@ -14,7 +14,7 @@ import {
   type Request,
 } from '../../../protocol/core/channels/messages.ts'
 import { LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
-import type { CallOptions } from '../api.ts'
+import type { CallOptions, Via } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { cancellations, FAILED, logToConsole, report } from '../base/listeners.ts'
@@ -31,7 +31,7 @@ export function reportDeclined(error: unknown): typeof FAILED {
 }
 
 /** Calls the owner's `send`, and records that the application is active. */
-type Transmit = (bytes: Uint8Array, options: OwnerSendOptions) => Promise<unknown>
+type Transmit = (bytes: Uint8Array, options: OwnerSendOptions) => Promise<Via>
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
@@ -117,6 +117,7 @@ export class Requests {
   onReply(reply: ReceivedMessage<ReplyMessage>): void {
     const { endpoint, requestNumber, hasFailed, value, handling } = reply
     handling.finish()
+    this.#owner.messageLog?.received(reply)
 
     const request = this.#outgoing.get(requestNumber)
     if (request === undefined || endpointKey(request.endpoint) !== endpointKey(endpoint)) {
@@ -202,10 +203,14 @@ export class Requests {
    * maximum timeout that a link allows.
    */
   #send(to: Endpoint, body: ReplyMessage | Cancel): void {
-    const bytes = encodeMessage(this.#owner.room, body)
+    const { room, messageLog } = this.#owner
+    const bytes = encodeMessage(room, body)
     checkSize('reply', bytes) // Only a reply can be too large.
 
     const sending = this.#transmit(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
+    if (body.kind === 'reply') {
+      messageLog?.sent({ ...body, room, to, size: bytes.length }, sending)
+    }
 
     // If the peer is gone, the request has already ended on its side.
     sending.catch(() => this.#owner.dropped('no-such-member'))

@@ -137,7 +137,8 @@ it('logs the state of rooms and links with `debug`, but no secrets or contents',
   await using edge = await startCloudEdge({ vars: CLOSED })
   const lines: string[] = []
   const token = await createToken(TOKEN_SECRET, { userId: 'ada' })
-  const ada = await openClient(edge.url, { token: () => token, debug: (line) => lines.push(line) })
+  const debug = { log: (...parts: unknown[]) => lines.push(parts.join(' ')) }
+  const ada = await openClient(edge.url, { token: () => token, debug })
   const bob = await openClient(edge.url, { token: () => token })
   const options = { password: 'secret password', presence: { name: 'secret presence' } }
   const [room] = [await ada.room('lobby', options).ready, await bob.room('lobby', options).ready]
