@@ -153,6 +153,8 @@ export class Device extends Profile {
   readonly userId: string
   readonly name: string
   readonly pages = new Set<BrowserPage>()
+  /** Unless this is set, each page that the device loads draws a latency of its own. */
+  latencyMs: number | undefined
   readonly #address: string
   #pageLoads = 0
 
@@ -174,6 +176,7 @@ export class Device extends Profile {
 
     const page = new BrowserPage(`${this.name} #${++this.#pageLoads}`, team.edge, this)
     page.address = this.#address
+    page.baseLatencyMs = this.latencyMs ?? page.baseLatencyMs
     page.refusedUntilMs = this.isOnline ? 0 : Number.POSITIVE_INFINITY
     this.pages.add(page)
 

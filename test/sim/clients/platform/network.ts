@@ -117,7 +117,8 @@ export class Page extends Realm {
   receivedAtMs = 0
   /** Messages sent and received on data channels. */
   directMessages = 0
-  readonly #latencyMs = 5 + this.random.below(60)
+  /** The latency of this page's network, without jitter or faults. */
+  baseLatencyMs = 5 + this.random.below(60)
 
   constructor(name: string, stage: Stage, edge: Edge) {
     super(name, stage)
@@ -125,7 +126,7 @@ export class Page extends Realm {
   }
 
   latencyMs(): number {
-    return this.#latencyMs + this.extraLatencyMs + this.random.below(8)
+    return this.baseLatencyMs + this.extraLatencyMs + this.random.below(8)
   }
 
   /** Called when one of this page's requests arrives at the edge. */

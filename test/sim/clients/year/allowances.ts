@@ -7,7 +7,7 @@ import type { Costs } from './costs.ts'
 import type { Inventory } from './office.ts'
 import { MAIL_PER_SESSION, type Workplace } from './workplace.ts'
 
-/** Latencies are random, and logs are compacted on different days of the two months. */
+/** Latencies have jitter, and logs are compacted on different days of the two months. */
 const TOLERANCE = 0.05
 /** Memory is the only cost that also varies between runs with the same seed. */
 const MEMORY_TOLERANCE = 0.1

@@ -51,6 +51,9 @@ export class Workplace {
     this.device = device
     this.habits = habits
     this.#ledgers = ledgers
+
+    // The opening times of two months are comparable only if the device stays on one network.
+    device.latencyMs = 5 + device.team.world.random(`latency of ${device.name}`).below(60)
   }
 
   get installation(): Installation {
