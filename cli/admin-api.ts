@@ -79,7 +79,7 @@ export class AdminApi {
     const token = findAdminToken(this.url)
     if (token === undefined) {
       throw new CommandError(
-        'This command needs the admin token that the first deploy printed, or that `serve` saved in settings.env.',
+        'This command needs the admin token that `waypost secrets` printed, or that `serve` saved in settings.env.',
         `For example: ${example}`,
       )
     }

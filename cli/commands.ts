@@ -4,7 +4,6 @@
 import { extname } from 'node:path'
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
 import { EXAMPLES } from './examples.ts'
-import { parsePort } from './ports.ts'
 import { Project } from './project.ts'
 import { CommandError, helpHint, say } from './terminal.ts'
 
@@ -30,64 +29,31 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       return init(new Project(folder), example)
     },
   }),
-  dev: command({
-    summary: 'Run your site, its functions and the edge on this machine',
-    args: '[folder]',
+  secrets: command({
+    summary: "Create the edge's secrets at Cloudflare, and optionally set up TURN",
+    args: '[config]',
     details:
-      'Vite serves your sources. With the folder of a built site, it is served as a deployment would serve it.',
+      'It adds PASS_SECRET and ADMIN_TOKEN, and also TOKEN_SECRET and IDENTITY_SECRET if secrets.required lists them.\n' +
+      'Values come from the environment, or are generated. If the Worker already has one of these, it stays.',
     options: {
-      port: { help: 'The port of your app, or of the edge if there is no app', value: '<number>' },
-      'edge-port': {
-        help: 'The port of the edge behind Vite. Default: the first free one from 8787',
-        value: '<number>',
-      },
-      host: { help: 'Let other devices on your network open the app that Vite serves' },
-      cloud: {
-        help: 'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters',
-      },
-    },
-    async run([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) {
-      const { dev } = await import('./dev/dev.ts')
-      return dev(new Project('.'), {
-        folder,
-        port: parsePort(port),
-        edgePort: parsePort(edgePort),
-        isCloud: cloud,
-        isShared: host,
-      })
-    },
-  }),
-  deploy: command({
-    summary: 'Deploy your site, its functions and the edge to your Cloudflare account',
-    args: '[folder]',
-    details: 'Name the folder of a site that you have built, or let Vite build it.',
-    options: {
-      'dry-run': { help: 'Build and check everything, but upload nothing' },
-      temporary: {
-        help: "Try it without an account, in a temporary one. This accepts Cloudflare's terms",
-      },
+      env: { help: 'The environment in your wrangler configuration', value: '<name>' },
       turn: { help: "Set up Cloudflare's TURN service, which calls need behind strict NATs" },
       'allow-open-turn': {
         help: 'Allow --turn on an open edge, where strangers can run up your bill',
       },
     },
-    async run([folder], values) {
-      const { deploy } = await import('./deploy/deploy.ts')
-      return deploy(new Project('.'), folder, {
-        isDryRun: values['dry-run'] ?? false,
-        isTemporary: values.temporary ?? false,
-        withTurn: values.turn ?? false,
-        allowsTurnOnOpenEdge: values['allow-open-turn'] ?? false,
-      })
+    async run([config], values) {
+      const { secrets } = await import('./worker/secrets.ts')
+      return secrets(values, config)
     },
   }),
   serve: command({
-    summary: 'Run your site, its functions and the edge on your own server (experimental)',
-    args: '[folder]',
+    summary: 'Run your built app and its edge on your own server (experimental)',
+    args: '[config]',
     details:
       'This command is experimental: any release may change it, or the format of its data folder.\n' +
-      'Name the folder of a built site, or let Vite build it. Settings and secrets come from wrangler.toml, then from\n' +
-      'settings.env in the data folder, then from the environment.',
+      'It runs what `wrangler deploy` would upload, so run `vite build` first. Settings and secrets come from your wrangler\n' +
+      'configuration, then from settings.env in the data folder, then from the environment.',
     options: {
       listen: {
         help: 'Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787',
@@ -107,20 +73,9 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
         value: '<address>',
       },
     },
-    async run([folder], values) {
+    async run([config], values) {
       const { serve } = await import('./serve/serve.ts')
-      return serve(new Project('.'), folder, values)
-    },
-  }),
-  assets: command({
-    summary: "Copy the dashboard into your own Worker's static assets",
-    args: '<folder>',
-    details:
-      'You need this only if you run wrangler yourself. dev, deploy and serve do it for you.',
-    options: {},
-    async run([folder]) {
-      const { assets } = await import('./worker/assets.ts')
-      return assets(folder)
+      return serve(values, config)
     },
   }),
   doctor: command({
@@ -239,13 +194,16 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       return peer(urls, values)
     },
   }),
-  wrangler: {
-    summary: "Run Cloudflare's wrangler, also if your app does not have it installed",
-    async run(_, args) {
-      const { runWrangler } = await import('./deploy/wrangler.ts')
-      process.exitCode = runWrangler(new Project('.'), args, 'inherit').status ?? 1
+  predeploy: command({
+    summary: 'Check the settings before a deploy. wrangler runs this for you',
+    args: '[config]',
+    details: 'It also adds the scripts of earlier releases to the built site.',
+    options: {},
+    async run([config]) {
+      const { predeploy } = await import('./worker/predeploy.ts')
+      return predeploy(config)
     },
-  },
+  }),
 }
 
 // ---- parsers and help pages ---------------------------------------------------------------------

@@ -2,10 +2,10 @@
 // file too, and git ignores it. The secrets are generated once, so that passes survive a restart.
 
 import { randomBytes } from 'node:crypto'
-import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
+import { appendFileSync, chmodSync, existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseEnv } from 'node:util'
-import { CommandError } from './terminal.ts'
+import { CommandError, say } from './terminal.ts'
 
 export const DEV_VARS = '.dev.vars'
 
@@ -85,8 +85,23 @@ export function readDevVars(folder: string): Record<string, string> {
   }
 }
 
-/** Returns the names that the application has added to the file. */
-export function listAddedDevVars(folder: string): string[] {
-  const names = existsSync(join(folder, DEV_VARS)) ? Object.keys(readDevVars(folder)) : []
-  return names.filter((name) => !(name in DEFAULTS))
+export const isDevDefault = (name: string) => name in DEFAULTS
+
+/**
+ * Adds our defaults to the file, and returns their values. It does nothing if the application keeps
+ * its secrets in .env, which wrangler would ignore as soon as there is a .dev.vars.
+ */
+export function prepareDevVars(folder: string): Record<string, string> {
+  const files = readdirSync(folder)
+  const usesDotEnv = files.some((name) => /^\.env(?!\.example)(\.|$)/.test(name))
+  if (usesDotEnv && !files.includes(DEV_VARS)) {
+    return {}
+  }
+
+  if (ensureDevVars(folder)) {
+    say(`The local edge's ADMIN_TOKEN is in ${DEV_VARS}, which .gitignore keeps out of git.`)
+  }
+
+  const entries = Object.entries(readDevVars(folder))
+  return Object.fromEntries(entries.filter(([name]) => isDevDefault(name)))
 }

@@ -5,7 +5,7 @@
 import { VERSION } from '../protocol/core/base/version.ts'
 import { COMMANDS } from './commands.ts'
 import { CommandError, helpHint } from './terminal.ts'
-import { isNodeRecent, runOnRecentNode } from './tools.ts'
+import { isNodeRecent, NODE_VERSION_MIN, testedVersion } from './tools.ts'
 
 const summaries = Object.entries(COMMANDS).map(
   ([name, { summary }]) => `  ${name.padEnd(10)} ${summary}\n`,
@@ -13,7 +13,7 @@ const summaries = Object.entries(COMMANDS).map(
 const USAGE = `Usage: npx waypost <command>\n\n${summaries.join('')}\n${helpHint('<command>')}\n`
 
 const words = process.argv.slice(2)
-// `help dev` means `dev --help`.
+// `help init` means `init --help`.
 const [name = '--help', ...args] = words[0] === 'help' ? [...words.slice(1), '--help'] : words
 
 async function run(): Promise<void> {
@@ -32,14 +32,15 @@ async function run(): Promise<void> {
     throw new CommandError(`There is no command "${name}".`, USAGE)
   }
 
-  // `wrangler --help` is not one of our pages, and has to start wrangler.
-  const showsOwnHelp = args.includes('--help') && name !== 'wrangler'
-  const runsOnAnyNode = name === 'init' || showsOwnHelp
-  if (runsOnAnyNode || isNodeRecent()) {
-    await command.run(name, args)
-  } else {
-    process.exitCode = await runOnRecentNode()
+  const runsOnAnyNode = ['init', 'predeploy'].includes(name) || args.includes('--help')
+  if (!runsOnAnyNode && !isNodeRecent()) {
+    throw new CommandError(
+      `This command needs Node ${NODE_VERSION_MIN} or newer, and this is ${process.versions.node}.`,
+      `Update Node, or add node@${testedVersion('node')} to your devDependencies.`,
+    )
   }
+
+  await command.run(name, args)
 }
 
 // Node warns of every WebCrypto algorithm that it considers experimental, and of deprecated calls

@@ -1,12 +1,12 @@
 // Keeps an edge from being opened to everyone by accident. The setting that closes it in
-// development is in .dev.vars, which neither `deploy` nor `serve` uses, so it is easy to forget in
+// development is in .dev.vars, which neither a deploy nor `serve` uses, so it is easy to forget in
 // production.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { CLOUDFLARE_TURN_CENTS } from '../protocol/core/webrtc/paths/limits.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
-import { CommandError } from './terminal.ts'
+import { CommandError, say } from './terminal.ts'
 
 /** What the commands say about an open edge that uses Cloudflare's TURN service. */
 export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`
@@ -28,7 +28,7 @@ export function findAuthSetting(vars: Readonly<Record<string, unknown>>): string
 }
 
 /** Returns the name of the setting that closes the edge in development, if there is one. */
-export function findAuthDevVar(folder: string): string | undefined {
+function findAuthDevVar(folder: string): string | undefined {
   return existsSync(join(folder, DEV_VARS)) ? findAuthSetting(readDevVars(folder)) : undefined
 }
 
@@ -56,4 +56,19 @@ export function refuseIfAuthIsOnlyLocal(
     `This edge would be open to everyone, although ${name} in ${DEV_VARS} closes it in development.`,
     `${howToSet(name)} If you want an open edge, remove ${name} from ${DEV_VARS}.`,
   )
+}
+
+export function warnOfOpenEdge(production: Readonly<Record<string, unknown>>): void {
+  if (findAuthSetting(production) !== undefined) {
+    return
+  }
+
+  say(
+    'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can\n' +
+      'join its rooms, store mail and documents on it, and use up its daily budgets.',
+  )
+
+  if (production.TURN_KEY_ID) {
+    say(`While it is open, ${OPEN_TURN_RISK}.`)
+  }
 }

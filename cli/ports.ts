@@ -1,4 +1,4 @@
-// Chooses the port of a local edge, for `npx waypost dev`, `npm start` and `npm run demo`.
+// Chooses the port of a local edge, for `npm start` and `npm run demo`.
 
 import { createServer } from 'node:net'
 import { CommandError } from './terminal.ts'

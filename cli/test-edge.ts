@@ -47,8 +47,8 @@ export interface TestEdge extends Controls, AsyncDisposable {
 }
 
 /**
- * Starts an edge with empty storage. It needs `miniflare` among the application's development
- * dependencies.
+ * Starts an edge with empty storage. It needs a recent `wrangler` or `miniflare` among the
+ * application's development dependencies.
  *
  * @example
  * await using edge = await startEdge({ cloud: true })

@@ -11,13 +11,13 @@ import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { isolatedDeclarationSync } from 'rolldown/experimental'
 import { unstable_readConfig } from 'wrangler'
-import { BACKEND_MODULE, withoutClasses, withPrivateYjs } from '../cli/local-edge/local-edge.ts'
+import { BACKEND_MODULE, withPrivateYjs } from '../cli/local-edge/local-edge.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
 import * as features from '../workers/features.ts'
 import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
 import { browserBundle } from './bundle.ts'
 import { dist, root } from './paths.ts'
-import { sourceConfig, workerBundle } from './source-edge.ts'
+import { workerBundle } from './source-edge.ts'
 
 const PUBLIC_API = 'workers/edge.ts'
 const CLASSES = 'workers/index.ts'
@@ -26,11 +26,8 @@ const OBJECT_FEATURES = 'durable-objects/features.ts'
 const BACKEND_CLIENT = 'client/features/server/member/backend-client.ts'
 const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
-const { compatibility_date, compatibility_flags } = sourceConfig()
-const { durable_objects, exports, observability, vars } = unstable_readConfig({
-  config: join(root, 'wrangler.toml'),
-})
-const BINDINGS: readonly { name: string; class_name: string }[] = durable_objects.bindings
+export const rootConfig = unstable_readConfig({ config: join(root, 'wrangler.toml') })
+const BINDINGS: readonly { name: string; class_name: string }[] = rootConfig.durable_objects.bindings
 
 /**
  * The classes that each optional feature needs. The compatibility servers all need the same one.
@@ -42,12 +39,12 @@ const OPTIONAL_CLASSES = Object.fromEntries(
   }),
 )
 
+const ALL_CLASSES = BINDINGS.map(({ class_name: name }) => name)
+const DORMANT_CLASSES = [...new Set(Object.values(OPTIONAL_CLASSES).flat())]
+
 /** `part` is an optional feature, or 'default'. */
 function classesOf(part: string): readonly string[] {
-  const optional = Object.values(OPTIONAL_CLASSES).flat()
-  const all = BINDINGS.map(({ class_name: name }) => name)
-
-  return OPTIONAL_CLASSES[part] ?? all.filter((name) => !optional.includes(name))
+  return OPTIONAL_CLASSES[part] ?? ALL_CLASSES.filter((name) => !DORMANT_CLASSES.includes(name))
 }
 
 /** Returns the exports of a list that belong to `part`. */
@@ -62,12 +59,25 @@ function exportsOf(part: string, list: string): string {
   return ['export {}', ...lines.filter(belongs)].join('\n')
 }
 
-const objectsSource = (part: string) => `export * from 'part:${part}:${CLASSES}'
+/**
+ * The class of an optional feature is a variable, which that feature's entry point assigns. The
+ * runtime reads a Worker's exports only after all of its modules have run.
+ */
+const dormantSource = (name: string) => `export let ${name} = class extends DormantObject {}
+export function enable${name}(real) { ${name} = real }`
+
+const enableSource = (feature: string, name: string) => `
+import { enable${name} } from 'entry:dormant'
+import { ${name} } from 'part:${feature}:${CLASSES}'
+enable${name}(${name})`
+
+const objectsSource = (part: string) => `
 import * as objectFeatures from 'part:${part}:${OBJECT_FEATURES}'
 import { EdgeObject } from './durable-objects/core/edge-object.ts'
 EdgeObject.features.push(...Object.values(objectFeatures))`
 
 const featureSource = (name: string) => `${objectsSource(name)}
+${classesOf(name).map((className) => enableSource(name, className)).join('')}
 import * as features from 'part:${name}:${WORKER_FEATURES}'
 import { exportedFeatures } from './workers/core/enabled.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
@@ -75,16 +85,19 @@ for (const feature of Object.values(features)) exportedFeatures[feature.name] = 
 /** The source of each file of dist/edge. */
 const ENTRIES: Readonly<Record<string, string>> = {
   index: `export * from 'entry:objects'
-export { site } from './workers/site.ts'
 export { edge } from './${PUBLIC_API}'`,
-  objects: objectsSource('default'),
+  objects: `export * from 'part:default:${CLASSES}'
+export { ${DORMANT_CLASSES.join(', ')} } from 'entry:dormant'
+${objectsSource('default')}`,
+  dormant: `import { DormantObject } from './durable-objects/core/dormant-object.ts'
+${DORMANT_CLASSES.map(dormantSource).join('\n')}`,
   ...Object.fromEntries(OPTIONAL.map((name) => [`feature-${name}`, featureSource(name)])),
   /** The CLI uses this entry to check settings before a deploy. */
-  settings: `export { enabledFeatures, invalidSettings, isProxyList, SETTINGS, selfHostingProblems } from './scripts/wrangler-vars.ts'`,
+  settings: `export { invalidSettings, isProxyList, SETTINGS, selfHostingProblems } from './scripts/wrangler-vars.ts'`,
   /** `waypost serve` wraps the Worker with this entry. */
   'self-hosted': `export { selfHosted } from './workers/self-hosted.ts'`,
   /**
-   * A complete edge for the CLI. It contains every feature, but enables only those listed in the
+   * A complete edge for tests. It contains every feature, but enables only those listed in the
    * FEATURES setting.
    */
   worker: `export * from './${CLASSES}'
@@ -133,25 +146,12 @@ export async function buildEdge(): Promise<void> {
   add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
   add('test-platform.mjs', await singleFile('workers/core/testing/platform.ts', 'esm'))
 
-  const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
-  const platform = { compatibility_date, compatibility_flags, observability }
-  const whole = { ...platform, durable_objects, exports, vars }
-  addJson('all-features.json', { ...whole, optional: OPTIONAL_CLASSES })
-
-  // An application's own Worker selects features through its exports, so it does not need the
-  // FEATURES setting.
-  const { FEATURES: _, ...ownVars } = vars
-  addJson('wrangler.json', {
-    ...withoutClasses(whole, Object.values(OPTIONAL_CLASSES).flat()),
-    assets: { directory: 'node_modules/waypost/dist/assets', binding: 'ASSETS' },
-    vars: ownVars,
-  })
-
-  add('index.d.ts', declarations(classesOf('default')))
-  add('objects.d.ts', objectDeclarations(classesOf('default')))
+  add('wrangler.json', `${JSON.stringify(packagedConfig(), null, 2)}\n`)
+  add('index.d.ts', declarations(ALL_CLASSES))
+  add('objects.d.ts', objectDeclarations(ALL_CLASSES))
 
   for (const name of OPTIONAL) {
-    add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
+    add(`feature-${name}.d.ts`, 'export {}\n')
   }
 
   const sources = [...Object.keys(metafile.inputs), ...(backend?.sources ?? [])]
@@ -159,6 +159,38 @@ export async function buildEdge(): Promise<void> {
   replaceFolder(folder, files)
 
   writeDashboardAssets(join(dist, 'assets'), await dashboardFiles())
+}
+
+/**
+ * Returns wrangler.toml as it applies to a folder that has installed the package, without `name`
+ * and `main`. The Vite plugin takes what it needs from this too.
+ */
+function packagedConfig() {
+  const installed = 'node_modules/waypost/dist'
+  const keys = [
+    'compatibility_date',
+    'compatibility_flags',
+    'minify',
+    'keep_names',
+    'upload_source_maps',
+    'find_additional_modules',
+    'rules',
+    'observability',
+    'durable_objects',
+    'exports',
+  ] as const
+
+  // An application selects features through its exports.
+  const { FEATURES: _, ...vars } = rootConfig.vars
+
+  return {
+    ...Object.fromEntries(keys.map((key) => [key, rootConfig[key]])),
+    base_dir: `${installed}/edge`,
+    assets: { directory: `${installed}/assets`, binding: 'ASSETS' },
+    // With a build command, `wrangler dev` reloads only when something in `watch_dir` changes.
+    build: { command: `node ${installed}/cli/index.js predeploy`, watch_dir: ['worker.ts', 'src'] },
+    vars,
+  }
 }
 
 /**

@@ -21,7 +21,7 @@ export function sourceConfig(repository = root): SourceConfig {
   return {
     name: config.name,
     compatibility_date: config.compatibility_date,
-    // That flag belongs with the modules of a deploy, and `withLazyBackend` adds it for them.
+    // That flag belongs with the modules of a deploy.
     compatibility_flags: config.compatibility_flags.filter((flag) => flag !== LAZY_MODULES_FLAG),
     durable_objects: { bindings: config.durable_objects.bindings },
     vars: config.vars,

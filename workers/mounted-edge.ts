@@ -52,7 +52,7 @@ export function edgeWith(
 
         // The dashboard's relative URLs need the trailing slash.
         if (url.pathname === base && base !== '') {
-          return Response.redirect(`${url.origin}${base}/${url.search}`, 308)
+          return copyForApp(Response.redirect(`${url.origin}${base}/${url.search}`, 308))
         }
 
         if (url.pathname.startsWith(`${base}/`)) {
@@ -60,10 +60,25 @@ export function edgeWith(
         }
 
         const file = await serveDashboard(request, url.pathname, env)
-        return file ?? worker.fetch(new Request(url, request), env, context)
+        return copyForApp(file ?? (await worker.fetch(new Request(url, request), env, context)))
       },
     }
   }
+}
+
+/**
+ * The application's middleware may add headers, but those of a redirect or of an object's response
+ * are immutable. The copy of an upgrade keeps its socket.
+ */
+function copyForApp(response: Response): Response {
+  const copy = new Response(response.body, response)
+
+  // A response served from Cloudflare's cache would bypass the edge's access checks.
+  if (response.status !== 101) {
+    copy.headers.set('Cloudflare-CDN-Cache-Control', 'no-store')
+  }
+
+  return copy
 }
 
 /**
@@ -107,7 +122,9 @@ function applyOptions(
 // all other headers ourselves.
 
 export interface AssetsEnv {
-  readonly ASSETS?: { fetch(request: Request): Promise<Response> }
+  /** The Vite plugin sets this if the application's assets are not bound as ASSETS. */
+  readonly ASSETS_BINDING?: string
+  readonly [binding: string]: unknown
 }
 
 const FILE_PATH = /^\/([\w.-]+\.(\w+))$/
@@ -133,7 +150,8 @@ async function serveDashboard(
   }
 
   // An application may have given this name to another kind of binding, such as an R2 bucket.
-  if (typeof env.ASSETS?.fetch !== 'function') {
+  const assets = env[env.ASSETS_BINDING ?? 'ASSETS'] as Fetcher | undefined
+  if (typeof assets?.fetch !== 'function') {
     return notFound(
       'The dashboard is not available, because this Worker has no static assets bound as ASSETS.',
       'Set assets.binding to "ASSETS" in your wrangler configuration.',
@@ -141,7 +159,7 @@ async function serveDashboard(
   }
 
   const assetPath = `/${DASHBOARD_FOLDER}/${storedName(name)}`
-  const asset = await env.ASSETS.fetch(
+  const asset = await assets.fetch(
     new Request(new URL(assetPath, request.url), {
       method: request.method,
       headers: pickHeader(request.headers, 'If-None-Match'),
@@ -155,7 +173,7 @@ async function serveDashboard(
     await asset.body?.cancel()
     return notFound(
       `This Worker's static assets do not include ${assetPath}.`,
-      "To add the dashboard's files, run `npx waypost assets <folder>` after you build your site.",
+      'Build with waypost/vite, or copy the contents of node_modules/waypost/dist/assets into them.',
     )
   }
 

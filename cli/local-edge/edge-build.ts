@@ -1,6 +1,6 @@
-// A build is an edge that has been bundled to run on this machine, for tests and for
-// `waypost dev --cloud`. It runs inside the platform (workers/core/testing/platform.ts), which
-// simulates Cloudflare's isolates, latency and quotas. `mainModule` joins the two into one Worker.
+// A build is an edge that has been bundled to run on this machine, for tests. It runs inside the
+// platform (workers/core/testing/platform.ts), which simulates Cloudflare's isolates, latency and
+// quotas. `mainModule` joins the two into one Worker.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -77,8 +77,11 @@ export interface EdgeBuild {
 /** @hidden */
 export function packagedBuild(): EdgeBuild {
   const read = (name: string) => readFileSync(join(BUILT_EDGE, name), 'utf8')
+  const config = edgeConfig()
+
   return {
-    config: edgeConfig(),
+    // This build contains every feature, and the setting enables them.
+    config: { ...config, vars: { ...config.vars, FEATURES: '' } },
     edgeSource: read('test-edge.cjs'),
     platformSource: read('test-platform.mjs'),
     assetsFolder: BUILT_ASSETS,

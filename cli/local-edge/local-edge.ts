@@ -1,5 +1,4 @@
-// The built edge that ships with the package: where its files are, how its configuration is
-// adapted, and how `npx waypost dev` runs it.
+// The built edge that ships with the package: its files, its configuration, and how to run it.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,18 +13,19 @@ export const LAZY_MODULES_FLAG = 'new_module_registry'
 /** Static assets that contain only the dashboard. */
 export const BUILT_ASSETS = join(WAYPOST_FOLDER, 'dist', 'assets')
 
-export interface EdgeConfig extends ClassConfig {
+export interface EdgeConfig {
   readonly compatibility_date: string
   readonly compatibility_flags: readonly string[]
   readonly observability: object
-  /** The classes of each optional feature. */
-  readonly optional: Readonly<Record<string, readonly string[]>>
+  readonly durable_objects: {
+    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
+  }
+  readonly exports: Readonly<Record<string, unknown>>
   readonly vars: Readonly<Record<string, string | number>>
 }
 
-/** The configuration of an edge with every feature. */
 export const edgeConfig = (): EdgeConfig =>
-  JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
+  JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8')) as EdgeConfig
 
 export interface LocalEdgeOptions extends HostOptions {
   /** The Worker's name, under which its objects are stored. */
@@ -52,39 +52,6 @@ export function startPackagedEdge({
     assetsFolder: BUILT_ASSETS,
     modules,
   })
-}
-
-// ---- leaving out the classes of disabled features -----------------------------------------------
-
-interface ClassConfig {
-  readonly durable_objects: {
-    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
-  }
-  readonly exports: Readonly<Record<string, unknown>>
-}
-
-/** `optional` has the classes of each optional feature. Several features may share a class. */
-export function listDisabledClasses(
-  optional: Readonly<Record<string, readonly string[]>>,
-  enabledFeatures: readonly string[],
-): string[] {
-  const needed = enabledFeatures.flatMap((feature) => optional[feature] ?? [])
-  const all = new Set(Object.values(optional).flat())
-
-  return [...all].filter((name) => !needed.includes(name))
-}
-
-export function withoutClasses<Config extends ClassConfig>(
-  config: Config,
-  names: readonly string[],
-): Config {
-  const { durable_objects: objects, exports } = config
-  const bindings = objects.bindings.filter(({ class_name: name }) => !names.includes(name))
-  return {
-    ...config,
-    durable_objects: { ...objects, bindings },
-    exports: Object.fromEntries(Object.entries(exports).filter(([name]) => !names.includes(name))),
-  }
 }
 
 // ---- copies of Yjs ------------------------------------------------------------------------------

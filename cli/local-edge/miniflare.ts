@@ -1,15 +1,13 @@
-// Runs a bundled Worker in Miniflare. `npm start`, `waypost dev` and `waypost/test` all start their
-// edge here.
+// Runs a bundled Worker in Miniflare. `npm start` and `waypost/test` both start their edge here.
 
-import { readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createRequire } from 'node:module'
-import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import type { Miniflare, MiniflareOptions } from 'miniflare'
 import { STOP_SIGNALS } from '../stop-signal.ts'
 import { CommandError } from '../terminal.ts'
-import { WAYPOST_FOLDER } from '../tools.ts'
+import { readPackageJson } from '../project.ts'
+import { findPackage, isAtLeast, testedVersion, WAYPOST_FOLDER } from '../tools.ts'
 
 /** The keys of a wrangler configuration that a local Worker needs. */
 export interface WorkerConfig {
@@ -31,8 +29,6 @@ type TailListener = (event: Readonly<Record<string, unknown>>) => void
 
 /** How Miniflare fits into the program that starts it. */
 export interface HostOptions {
-  /** A folder from which Miniflare can be imported. Default: Waypost's own. */
-  readonly resolveFrom?: string
   /** True if the program stops by itself after a signal. Otherwise Miniflare ends it at once. */
   readonly handlesSignals?: boolean
 }
@@ -75,8 +71,8 @@ export async function startMiniflare(setup: MiniflareSetup): Promise<RunningWork
 }
 
 function createMiniflare(setup: MiniflareSetup): Miniflare {
-  const { resolveFrom = WAYPOST_FOLDER, handlesSignals } = setup
-  const { Miniflare } = requireMiniflare(resolveFrom)
+  const { handlesSignals } = setup
+  const { Miniflare } = requireMiniflare()
 
   const ownListeners = STOP_SIGNALS.flatMap((signal) => process.listeners(signal))
   const miniflare = new Miniflare(toMiniflareOptions(setup))
@@ -92,22 +88,21 @@ function createMiniflare(setup: MiniflareSetup): Miniflare {
   return miniflare
 }
 
-function requireMiniflare(folder: string): typeof import('miniflare') {
-  try {
-    return createRequire(join(folder, 'package.json'))('miniflare')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'MODULE_NOT_FOUND') {
-      throw error
-    }
+/** An application may need an older Miniflare for itself, so we also try that of its wrangler. */
+function requireMiniflare(): typeof import('miniflare') {
+  const needed = testedVersion('miniflare')
+  const folder = [WAYPOST_FOLDER, findPackage('wrangler', '.') ?? '.']
+    .flatMap((from) => findPackage('miniflare', from) ?? [])
+    .find((found) => isAtLeast(readPackageJson(found)?.version, needed))
 
-    const manifest = readFileSync(join(WAYPOST_FOLDER, 'package.json'), 'utf8')
-    const { peerDependencies } = JSON.parse(manifest)
-    const command = `npm install --save-dev --save-exact miniflare@${peerDependencies.miniflare}`
+  if (folder === undefined) {
     throw new CommandError(
-      'This edge runs in `miniflare`, which is not installed.',
-      `Run \`${command}\`.`,
+      `This edge runs in \`miniflare\` ${needed} or newer, which is not installed.`,
+      `Add miniflare@${needed} or wrangler@${testedVersion('wrangler')} to your devDependencies.`,
     )
   }
+
+  return createRequire(import.meta.url)(folder)
 }
 
 function toMiniflareOptions(setup: MiniflareSetup): MiniflareOptions {

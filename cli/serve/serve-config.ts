@@ -1,23 +1,15 @@
 // Writes the Worker that `npx waypost serve` runs, and builds workerd's configuration for it. It
-// wraps the application's own Worker, or else a generated one.
+// wraps the Worker that `wrangler deploy` would upload.
 
 import { appendFileSync, cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { dirname, join, relative, resolve, sep } from 'node:path'
 import { parseEnv } from 'node:util'
 import { newSecret } from '../dev-vars.ts'
 import { BUILT_EDGE } from '../local-edge/local-edge.ts'
 import { refuseIfAuthIsOnlyLocal } from '../open-edge.ts'
-import type { Project } from '../project.ts'
 import { CommandError, say } from '../terminal.ts'
-import { copyDashboard } from '../worker/assets.ts'
-import { addEarlierReleases } from '../worker/site.ts'
-import { importSpecifier, writeWorker } from '../worker/worker-config.ts'
-import {
-  importSettingChecks,
-  readConfigForGeneratedWorker,
-  readWranglerConfig,
-  type WranglerConfig,
-} from '../worker/wrangler-config.ts'
+import { addEarlierReleases, readRelease } from '../worker/site.ts'
+import { importSettingChecks, readWranglerConfig } from '../worker/wrangler-config.ts'
 
 /**
  * workerd stores objects under the Worker's name. It is fixed, so that renaming the application
@@ -31,6 +23,9 @@ const WORKER_NAME = 'waypost'
  */
 const CLOUDFLARE_ONLY =
   /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
+/** Keys for wrangler's bundler and checks, and the notes that Vite leaves in its output. */
+const TOOLS_ONLY =
+  /^(base_dir|build|configPath|definedEnvironments|find_additional_modules|jsx_\w+|no_bundle|python_modules|secrets|targetEnvironment|topLevelName|userConfigPath)$/
 
 /** A configuration in the subset of wrangler's format that workerd understands. */
 export interface ServeConfig {
@@ -44,22 +39,33 @@ export interface ServeConfig {
 interface WorkerInputs {
   /** Where the Worker's files are written. */
   readonly workFolder: string
-  /** The folder of the built site, if there is one. */
-  readonly site: string | undefined
   readonly overrides: WorkerVars
   /** The value of `--proxy`. */
   readonly proxy: string
 }
 
 /** Writes the Worker's files, and returns its configuration. */
-export async function prepareWorker(project: Project, inputs: WorkerInputs): Promise<ServeConfig> {
+export function prepareWorker(configPath: string, inputs: WorkerInputs): ServeConfig {
   const { workFolder, overrides, proxy } = inputs
-  const { config, entryPoint } = project.hasOwnWorker
-    ? await prepareOwnWorker(project, inputs)
-    : await generateWorker(project, inputs)
+  const config = readWranglerConfig(configPath)
+  const { main, assets, durable_objects, rules, secrets } = config
+  if (main === undefined || !durable_objects?.bindings.some(({ name }) => name === 'ROOMS')) {
+    throw new CommandError(
+      `${configPath} does not have the edge's bindings.`,
+      'Run `vite build` first, with waypost() among its plugins.',
+    )
+  }
+
+  const missing = secrets?.required?.filter((name) => !overrides[name]) ?? []
+  if (missing.length > 0) {
+    throw new CommandError(
+      `Your wrangler configuration requires ${missing.join(', ')}.`,
+      'Set each of them in settings.env in the data folder.',
+    )
+  }
 
   // The entry point wraps the Worker, so that it sees the real address of each client.
-  const workerModule = importSpecifier(workFolder, entryPoint)
+  const workerModule = importSpecifier(workFolder, resolve(dirname(configPath), main))
   const wrapperModule = importSpecifier(workFolder, join(BUILT_EDGE, 'self-hosted.js'))
   const mainLines = [
     `import { selfHosted } from ${wrapperModule}`,
@@ -70,75 +76,47 @@ export async function prepareWorker(project: Project, inputs: WorkerInputs): Pro
   writeFileSync(join(workFolder, 'main.js'), `${mainLines.join('\n')}\n`)
 
   const vars: WorkerVars = { ...config.vars, ...overrides, SELF_HOSTED: 'true' }
-  const supported = Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))
+  const adapted = {
+    ...config,
+    assets: assets?.directory && {
+      ...assets,
+      directory: copySite(configPath, assets.directory, workFolder),
+    },
+    // workerd bundles all scripts into one.
+    rules: rules?.filter(({ type }) => type !== 'ESModule'),
+  }
+  const supported = Object.entries(adapted).filter(
+    ([key, value]) => !CLOUDFLARE_ONLY.test(key) && !TOOLS_ONLY.test(key) && !isEmpty(value),
+  )
 
   return {
     ...Object.fromEntries(supported),
     name: WORKER_NAME,
     main: 'main.js',
     // Of everything under this key, workerd gets only the bindings.
-    durable_objects: { bindings: config.durable_objects?.bindings },
+    durable_objects: { bindings: durable_objects.bindings },
     vars,
   }
 }
 
-interface PreparedWorker {
-  readonly config: Pick<WranglerConfig, 'vars' | 'durable_objects'> & { readonly assets: unknown }
-  readonly entryPoint: string
+/** Vite's output has an empty list for every kind of binding that the application does not use. */
+function isEmpty(value: unknown): boolean {
+  return value instanceof Object ? Object.values(value).every(isEmpty) : value === undefined
 }
 
-async function prepareOwnWorker(project: Project, inputs: WorkerInputs): Promise<PreparedWorker> {
-  const appConfig = await readWranglerConfig(project, project.wranglerConfigPath)
-
-  return {
-    config: { ...appConfig, assets: ownWorkerAssets(project, appConfig, inputs) },
-    entryPoint: resolve(project.folder, appConfig.main as string),
-  }
+/** Returns the quoted specifier with which a module in `folder` imports the file at `path`. */
+function importSpecifier(folder: string, path: string): string {
+  return JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)
 }
 
-async function generateWorker(
-  project: Project,
-  { workFolder, site, overrides }: WorkerInputs,
-): Promise<PreparedWorker> {
-  const appConfig = await readConfigForGeneratedWorker(project)
+/** Returns a copy of the site with its earlier releases, because the original may be read-only. */
+function copySite(configPath: string, original: string, workFolder: string): string {
+  const copy = join(workFolder, 'site')
+  rmSync(copy, { recursive: true, force: true })
+  cpSync(resolve(dirname(configPath), original), copy, { recursive: true, dereference: true })
+  addEarlierReleases(copy, readRelease(configPath) ?? [], join(workFolder, 'releases'))
 
-  // This setting decides which classes the Worker exports, so its override must apply already.
-  const vars = { ...appConfig.vars, FEATURES: overrides.FEATURES ?? appConfig.vars?.FEATURES ?? '' }
-  const { runtimeConfig: config } = await writeWorker(project, workFolder, site, {
-    ...appConfig,
-    name: WORKER_NAME,
-    vars,
-  })
-
-  // Tabs that were opened before this start still load the files of earlier releases of the site.
-  // We serve those too, and archive this release's files for the next start.
-  const directory = join(workFolder, 'site')
-  const release = addEarlierReleases(directory, join(workFolder, 'releases'))
-  release.record()
-
-  return {
-    config: { ...config, assets: { ...config.assets, directory } },
-    entryPoint: resolve(workFolder, config.main),
-  }
-}
-
-/** Adds the dashboard to a copy of the Worker's assets, because the original may be read-only. */
-function ownWorkerAssets(
-  project: Project,
-  { assets }: WranglerConfig,
-  { workFolder, site }: WorkerInputs,
-): WranglerConfig['assets'] {
-  const original = site ?? assets?.directory
-  if (original === undefined) {
-    return undefined
-  }
-
-  const directory = join(workFolder, 'site')
-  rmSync(directory, { recursive: true, force: true })
-  cpSync(project.requireSiteFolder(original), directory, { recursive: true, dereference: true })
-  copyDashboard(directory)
-
-  return { ...assets, directory }
+  return copy
 }
 
 // ---- settings and secrets -----------------------------------------------------------------------
@@ -218,7 +196,6 @@ function ensureSecrets(
 
 /** Throws if a setting is invalid, or if the edge would be open to everyone by accident. */
 export async function checkSettings(
-  project: Project,
   vars: WorkerVars,
   settingsFile: string,
 ): Promise<void> {
@@ -230,5 +207,5 @@ export async function checkSettings(
     throw new CommandError(problems.join('\n'), `Correct this ${where}.`)
   }
 
-  refuseIfAuthIsOnlyLocal(project.folder, vars, (name) => `Set ${name} ${where}.`)
+  refuseIfAuthIsOnlyLocal('.', vars, (name) => `Set ${name} ${where}.`)
 }

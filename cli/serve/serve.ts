@@ -1,7 +1,7 @@
 // `npx waypost serve` runs the edge, and optionally the application's site, on a server of your
 // own.
 //
-// It generates the same Worker as `deploy`, wraps it so that it sees the real client address
+// It takes the Worker that a deploy uploads, wraps it so that it sees the real client address
 // (workers/self-hosted.ts), and hands it to workerd. workerd does everything else: it bundles the
 // Worker, serves the files, stores the objects, and forms the cluster. This process checks the
 // settings beforehand, passes connections on (front-server.ts) and supervises the shutdown. It does
@@ -23,12 +23,12 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
-import { findAuthSetting, OPEN_TURN_RISK } from '../open-edge.ts'
-import { type Project, readPackageJson } from '../project.ts'
+import { warnOfOpenEdge } from '../open-edge.ts'
+import { ensureWorkFolder, readPackageJson } from '../project.ts'
 import { stopSignal } from '../stop-signal.ts'
 import { CommandError, say } from '../terminal.ts'
-import { testedVersion, toolFolder } from '../tools.ts'
-import { importSettingChecks } from '../worker/wrangler-config.ts'
+import { testedVersion } from '../tools.ts'
+import { findBuiltConfig, findOwnConfig, findWrangler, importSettingChecks } from '../worker/wrangler-config.ts'
 import { sweepEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
 import { checkSettings, prepareOverrides, prepareWorker, type ServeConfig } from './serve-config.ts'
@@ -60,23 +60,23 @@ const HANDOVER_MS = 9_000
  */
 const OBJECTS_PER_ADDRESS = 4
 
-/** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
-export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
+/** Runs until the process is told to stop. */
+export async function serve(options: ServeOptions, configFile?: string) {
   const { listen = '127.0.0.1:8787', proxy = '', cluster } = options
   const isCluster = cluster !== undefined
   checkClusterOptions(options)
   await checkAddresses(listen, proxy)
 
-  const data = lockDataFolder(options.data ?? project.ensureWorkFolder('serve'))
+  const data = lockDataFolder(options.data ?? ensureWorkFolder('serve'))
   if (!isCluster) {
     clearCache(data)
   }
 
-  const site = await siteToServe(project, folder)
+  const configPath = configFile ?? findBuiltConfig('.') ?? findOwnConfig()
   const overrides = await prepareOverrides(data.settingsFile, { isCluster })
-  const config = await prepareWorker(project, { workFolder: data.work, site, overrides, proxy })
-  await checkSettings(project, config.vars, data.settingsFile)
-  const wranglerFolder = pinnedWrangler(project)
+  const config = prepareWorker(configPath, { workFolder: data.work, overrides, proxy })
+  await checkSettings(config.vars, data.settingsFile)
+  const wranglerFolder = pinnedWrangler()
 
   // We ignore a second signal, because exiting at once would leave workerd behind.
   const stopped = stopSignal({ ignoresRepeats: true })
@@ -86,8 +86,7 @@ export async function serve(project: Project, folder: string | undefined, option
   const front = new FrontServer(workerdPort, proxy, { socketsPerAddressMax })
   const port = await listenInFrontOf(workerd, front, listen)
 
-  const hasApp = project.hasOwnWorker || project.hasSiteOrFunctions(site)
-  printAddresses(`http://${printableHost(listen)}:${port}`, data, { hasApp, cluster })
+  printAddresses(`http://${printableHost(listen)}:${port}`, data, cluster)
   printWarnings(config)
 
   // The sweep has to ask which files workerd has open, which it can do only on Linux.
@@ -199,10 +198,10 @@ async function checkAddresses(listen: string, proxy: string): Promise<void> {
 function printAddresses(
   origin: string,
   data: DataFolder,
-  { hasApp, cluster }: { readonly hasApp: boolean; readonly cluster: string | undefined },
+  cluster: string | undefined,
 ): void {
   const lines = [
-    ...(hasApp ? [`your app  ${origin}/`] : []),
+    `your app  ${origin}/`,
     `edge      ${origin}/edge/`,
     `data      ${cluster ?? data.state}`,
     `settings  ${data.settingsFile}`,
@@ -219,57 +218,34 @@ function printWarnings(config: ServeConfig): void {
     )
   }
 
-  if (findAuthSetting(config.vars) === undefined) {
-    say(
-      'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
-    )
-
-    if (config.vars.TURN_KEY_ID) {
-      say(`While it is open, ${OPEN_TURN_RISK}.`)
-    }
-  }
-}
-
-async function siteToServe(
-  project: Project,
-  folder: string | undefined,
-): Promise<string | undefined> {
-  if (!project.hasOwnWorker) {
-    return project.buildStaticSite(folder)
-  }
-
-  if (folder !== undefined) {
-    return project.requireSiteFolder(folder)
-  }
-
-  // An application's own Worker names the folder of its files in its configuration.
-  await project.buildSite()
-  return undefined
+  warnOfOpenEdge(config.vars)
 }
 
 /**
  * Returns the folder of the wrangler that Waypost is tested with. Another version's workerd may
  * store its data differently.
  */
-function pinnedWrangler(project: Project): string {
-  if (project.hasInstalled('wrangler')) {
-    const installedFolder = project.findToolPackage('wrangler')
-    if (readPackageJson(installedFolder)?.version === testedVersion('wrangler')) {
-      return installedFolder
-    }
+function pinnedWrangler(): string {
+  const folder = findWrangler()
+  const installed = readPackageJson(folder)?.version
+  const tested = testedVersion('wrangler')
+  if (installed !== tested) {
+    throw new CommandError(
+      `This server needs the workerd of wrangler ${tested}, but ${installed} is installed.`,
+      `Install exactly wrangler@${tested}.`,
+    )
   }
 
-  return join(toolFolder('wrangler'), 'node_modules', 'wrangler')
+  return folder
 }
 
 // ---- the data folder ----------------------------------------------------------------------------
 
-// Except for a site that Vite builds, everything is written to the data folder, so the
-// application's folder can be read-only:
+// Everything is written to the data folder, so the application's folder can be read-only:
 //
 //   settings.env   secrets and settings
 //   state/         the Durable Objects, and the cache
-//   worker/        the generated Worker and the copy of the site, which are replaced on each start,
+//   worker/        the Worker's wrapper and the copy of the site, which are replaced on each start,
 //                  and the scripts of recent releases
 //   lock           held while the server runs
 

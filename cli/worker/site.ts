@@ -1,4 +1,4 @@
-// Prepares a built site for Cloudflare: a copy of its folder with cache rules, preload links, and a
+// Prepares a built site for Cloudflare. It adds the dashboard, cache rules, preload links, and a
 // service worker, so that its start page also opens offline.
 //
 // A hashed file has a hash of its content in its name, so it never changes. Files are named by
@@ -6,6 +6,7 @@
 
 import { createHash } from 'node:crypto'
 import {
+  appendFileSync,
   cpSync,
   existsSync,
   mkdirSync,
@@ -15,13 +16,14 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs'
-import { join, posix } from 'node:path'
+import { dirname, join, posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { DAY_MS } from '../../protocol/core/base/units.ts'
+import { DASHBOARD_FOLDER, DASHBOARD_HEADERS } from '../../protocol/core/edge/dashboard-assets.ts'
+import { BUILT_ASSETS } from '../local-edge/local-edge.ts'
 
 const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
-/** Cloudflare allows 100 rules in `_headers`. We leave half of them to the application. */
-const RULES_MAX = 50
+/** Cloudflare allows 100 rules in `_headers`. We keep one free for the dashboard's pages. */
+const RULES_MAX = 99
 /** A page's preload links share one line, which Cloudflare limits to 2,000 characters. */
 const PRELOADS_PER_PAGE_MAX = 10
 /**
@@ -32,19 +34,38 @@ const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 /** Code has a higher limit, because the page may not start without it. */
 const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
 
-/** Copies the site from `source` to `target` and adds the generated files there. */
-export function prepareSite(source: string, target: string): void {
-  rmSync(target, { recursive: true, force: true })
-
-  const files = listFiles(source)
-  for (const file of files) {
-    cpSync(join(source, file), join(target, file), { dereference: true })
-  }
-
-  writeHeaders(target, files)
+/** Adds our files to the built site, and returns the site's hashed files. */
+export function prepareSite(site: string, edgePath: string): string[] {
+  mkdirSync(site, { recursive: true })
+  const files = listFiles(site)
+  writeHeaders(site, files)
 
   if (files.includes('/index.html') && !files.includes('/sw.js')) {
-    writeServiceWorker(target, files)
+    writeServiceWorker(site, files, edgePath)
+  }
+
+  cpSync(BUILT_ASSETS, site, { recursive: true })
+  appendFileSync(join(site, '.assetsignore'), '.env\n.env.*\n.dev.vars*\n.git\n')
+
+  return hashedFiles(files)
+}
+
+/**
+ * Publishes the dashboard's pages as files at the edge's path. Without `run_worker_first`,
+ * Cloudflare answers a navigation with a file or the fallback page, and never calls the Worker.
+ */
+export function addDashboardPages(site: string, edgePath: string): void {
+  const dashboard = join(site, DASHBOARD_FOLDER)
+  const pages = listFiles(dashboard).filter((file) => file.endsWith('.html.txt'))
+
+  // `!` removes the value that one of the application's rules may have set.
+  const headers = Object.entries(DASHBOARD_HEADERS).map(
+    ([name, value]) => `  ! ${name}\n  ${name}: ${value}\n`,
+  )
+  appendFileSync(join(site, '_headers'), `\n${edgePath}/*\n${headers.join('')}`)
+
+  for (const page of pages) {
+    cpSync(join(dashboard, page), join(site, edgePath, posix.basename(page, '.txt')))
   }
 }
 
@@ -71,7 +92,7 @@ function writeHeaders(site: string, files: readonly string[]): void {
 }
 
 /** Writes sw.js with a version that changes whenever one of its cached files does. */
-function writeServiceWorker(site: string, files: readonly string[]): void {
+function writeServiceWorker(site: string, files: readonly string[], edgePath: string): void {
   const hashed = hashedFiles(files)
 
   // To start offline, the index page also needs those of its scripts and styles that have no hash.
@@ -89,7 +110,8 @@ function writeServiceWorker(site: string, files: readonly string[]): void {
   const hashedUrls = urlsToPrecache(hashed)
   const unhashedUrls = ['/', ...urlsToPrecache(unhashedAssets)]
 
-  writeFileSync(join(site, 'sw.js'), serviceWorkerSource(version, hashedUrls, unhashedUrls))
+  const source = serviceWorkerSource(version, hashedUrls, unhashedUrls, edgePath)
+  writeFileSync(join(site, 'sw.js'), source)
 }
 
 function shouldPrecache(site: string, file: string): boolean {
@@ -170,7 +192,8 @@ function headersFile(
 
   // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
   // last.
-  return `${rules.slice(0, RULES_MAX).join('')}${appRules}`
+  const appRuleCount = appRules.match(/^\s*(\/|https:)/gm)?.length ?? 0
+  return `${rules.slice(0, Math.max(RULES_MAX - appRuleCount, 0)).join('')}${appRules}`
 }
 
 // ---- hashed files -------------------------------------------------------------------------------
@@ -190,13 +213,11 @@ const NAME_PARTS = {
   separator: '[_-]',
 }
 const ORDINARY_NAME = new RegExp(`^(?:${Object.values(NAME_PARTS).join('|')})+$`)
-/** Files and folders with these names are never published. */
-const PRIVATE_NAME = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 
-/** Returns the URL paths of all files in the site. */
+/** Returns the URL paths of the site's files, except hidden ones. */
 function listFiles(source: string, folder = '/'): string[] {
   return readdirSync(join(source, folder))
-    .filter((name) => !PRIVATE_NAME.test(name))
+    .filter((name) => !name.startsWith('.'))
     .sort()
     .flatMap((name) =>
       statSync(join(source, folder, name)).isDirectory()
@@ -255,52 +276,48 @@ function looksRandom(hash: string): boolean {
 // Keeps the hashed files of recent releases in the site, because a tab that was opened before a
 // deploy still loads code, fonts and images on demand. Their names cannot clash with newer ones.
 
-/** How long a release's files stay published after the next release has replaced it. */
-export const RELEASE_KEPT_MS = 14 * DAY_MS
-/** Cloudflare limits the number of files in a Worker. */
+/** Lists a build's own hashed files. It is beside the built wrangler configuration. */
+export const RELEASE_FILE = 'waypost-release.json'
+/**
+ * Cloudflare limits the number of files in a Worker. Releases do not expire with age, because we
+ * cannot tell a dry run from a deploy, and so do not know when one was replaced.
+ */
 export const RELEASES_MAX = 20
 
-/**
- * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for each
- * release, named after its time. Call `record` once the site has been published.
- */
-export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
-  const releaseFolder = (timeMs: number) => join(archive, String(timeMs))
-  const newFiles = hashedFiles(listFiles(site))
-
-  // A release's age counts from when the next one replaced it. The newest is being replaced now.
-  const times = listReleaseTimes(archive)
-  const replacedAtMs = (index: number) => times[index + 1] ?? nowMs
-  const retained = times
-    .filter((_, index) => nowMs - replacedAtMs(index) < RELEASE_KEPT_MS)
-    .slice(-RELEASES_MAX)
-
-  for (const time of retained) {
-    cpSync(releaseFolder(time), site, { recursive: true, force: false })
-  }
-
-  function record(): void {
-    const expired = times.filter((time) => !retained.includes(time))
-    for (const time of expired) {
-      rmSync(releaseFolder(time), { recursive: true })
-    }
-
-    // Publishing the same files again must not push older releases out.
-    const last = retained.at(-1)
-    if (last !== undefined && isDeepStrictEqual(listFiles(releaseFolder(last)), newFiles)) {
-      return
-    }
-
-    mkdirSync(releaseFolder(nowMs), { recursive: true })
-    for (const file of newFiles) {
-      cpSync(join(site, file), join(releaseFolder(nowMs), file))
-    }
-  }
-
-  return { record }
+/** Returns undefined unless the Vite plugin has built this configuration. */
+export function readRelease(configPath: string): string[] | undefined {
+  const text = readIfExists(dirname(configPath), RELEASE_FILE)
+  return text === '' ? undefined : JSON.parse(text)
 }
 
-function listReleaseTimes(archive: string): number[] {
+/**
+ * Adds the files of earlier releases to a `site` that is about to be published, and archives its
+ * own `files`. `archive` has one numbered folder for each release.
+ */
+export function addEarlierReleases(site: string, files: readonly string[], archive: string): void {
+  const folderOf = (release: number) => join(archive, String(release))
+  const releases = listReleases(archive)
+
+  const newFolder = folderOf((releases.at(-1) ?? 0) + 1)
+  for (const file of files) {
+    cpSync(join(site, file), join(newFolder, file))
+  }
+
+  // Publishing the same files again must not push older releases out.
+  const retained = releases
+    .filter((release) => !isDeepStrictEqual(listFiles(folderOf(release)), files))
+    .slice(-RELEASES_MAX)
+
+  for (const release of releases) {
+    if (retained.includes(release)) {
+      cpSync(folderOf(release), site, { recursive: true, force: false })
+    } else {
+      rmSync(folderOf(release), { recursive: true })
+    }
+  }
+}
+
+function listReleases(archive: string): number[] {
   const names = existsSync(archive) ? readdirSync(archive) : []
 
   return names
@@ -321,12 +338,13 @@ function serviceWorkerSource(
   version: string,
   hashed: readonly string[],
   others: readonly string[],
+  edgePath: string,
 ): string {
-  return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
+  return `// Made by waypost/vite. Put your own sw.js into the site to replace it.
 const CACHE = 'waypost-site-${version}'
 const HASHED = ${JSON.stringify(hashed)}
 const OTHERS = ${JSON.stringify(others)}
-const BYPASS = /^\\/(api|auth|edge)(\\/|$)/
+const BYPASS = ${new RegExp(`^(/api|/auth|${edgePath})(/|$)`)}
 
 addEventListener('install', (event) => event.waitUntil(fillCache()))
 addEventListener('activate', (event) => event.waitUntil(deleteOldCaches()))

@@ -87,7 +87,7 @@ async function nativeSuite(): Promise<AdmissionSuite> {
     return await platformSuite(subtle)
   } catch (cause) {
     throw new Misconfigured(
-      'this runtime has no ML-DSA-65: wrangler.toml must set the flag webcrypto_modern_algorithms',
+      'this runtime has no ML-DSA-65: add webcrypto_modern_algorithms to your compatibility_flags',
       { cause },
     )
   }

@@ -19,11 +19,11 @@ export const exportedFeatures: Record<string, EdgeFeature> = {}
 export const exportLine = (name: string) => `export * from 'waypost/edge/${name}'`
 
 /**
- * Cloudflare creates a class only if the configuration declares it. If an exported feature's class
+ * Cloudflare creates a class only if the configuration declares it. If a feature's class
  * is not declared, this returns instructions for adding it.
  */
-export function missingBindingAdvice(env: object): string | undefined {
-  const objects = Object.values(exportedFeatures).flatMap((feature) =>
+export function missingBindingAdvice(env: object, features: readonly EdgeFeature[]): string | undefined {
+  const objects = features.flatMap((feature) =>
     Object.entries(feature.objects ?? {}),
   )
 
@@ -34,7 +34,8 @@ export function missingBindingAdvice(env: object): string | undefined {
 
   const [binding, className] = missing
   return (
-    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
+    `the binding ${binding} is missing: use waypost() from waypost/vite, or in your wrangler configuration, ` +
+    `add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
     `and "${className}": { "type": "durable-object", "storage": "sqlite" } to exports`
   )
 }
@@ -77,11 +78,11 @@ function isListed(c: EdgeContext, name: string): boolean {
 }
 
 function adviseHowToEnable(c: EdgeContext, name: string): string {
-  // Our CLI always writes the variable FEATURES, even if it is empty, and bundles all that it
-  // lists. So a feature that is listed but disabled means that the Worker is the application's own.
-  const isCliDeployment = c.env.FEATURES !== undefined && !isListed(c, name)
+  // This repository's Worker and test edges always have the variable FEATURES, and contain all that
+  // it lists. So a feature that is listed but disabled means that the Worker is an application's.
+  const usesSetting = c.env.FEATURES !== undefined && !isListed(c, name)
 
-  return isCliDeployment
+  return usesSetting
     ? `add FEATURES = "${name}" to the edge's [vars] in wrangler.toml`
     : `add this line to your Worker: ${exportLine(name)}`
 }

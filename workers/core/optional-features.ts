@@ -1,9 +1,9 @@
 // Optional features are served only if a deployment enables them, because each one adds ways for
 // anonymous clients to run up the bill.
 //
-// There are two ways to enable an optional feature. With `npx waypost deploy`, the FEATURES setting
-// lists the features to bundle. An application with its own Worker bundles a feature itself, with
-// `export * from 'waypost/edge/NAME'`, and needs no setting.
+// There are two ways to enable an optional feature. An application adds it to its Worker with
+// `export * from 'waypost/edge/NAME'`. This repository's Worker and `waypost/test` use the setting
+// FEATURES instead.
 //
 // The core has to know the paths of these features, so that it can tell the developer which line to
 // add even if the feature's code is not in the bundle.
@@ -37,7 +37,7 @@ export const OPTIONAL_FEATURES: Readonly<Record<string, OptionalFeature>> = {
 const NAMES = Object.keys(OPTIONAL_FEATURES)
 
 export const FEATURES = text<readonly string[]>(
-  `[Optional features](guides/hosting.md#optional-features) to enable, separated by commas. \`*\` enables all of them`,
+  `[Optional features](guides/hosting.md#optional-features) to enable in \`waypost/test\` or a clone of Waypost, separated by commas. \`*\` enables all of them. An app exports them instead`,
   {
     default: '',
     requirement: `must be * or some of ${NAMES.join(', ')}, separated by commas`,

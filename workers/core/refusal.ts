@@ -82,7 +82,7 @@ interface RefusedUpgrade {
   readonly server: WebSocket
 }
 
-const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
+const refusedUpgrades = new WeakMap<Response, RefusalCode>()
 
 const styles = new WeakMap<Request, RefusalStyle>()
 
@@ -181,15 +181,22 @@ export function refuseUpgrade(
   server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, reasonText))
 
   const response = new Response(null, { status: 101, webSocket: client, headers })
-  refusedUpgrades.set(response, { code, server })
+  refusedUpgrades.set(response, code)
+  Reflect.set(client, REFUSED_SOCKET, server)
 
   return response
 }
 
 // These look up a response that `refuseUpgrade` may have returned.
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
-export const getRefusedUpgradeCode = (response: Response) => refusedUpgrades.get(response)?.code
-export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server
+export const getRefusedUpgradeCode = (response: Response) => refusedUpgrades.get(response)
+
+/** `waypost serve` has its own copy of this module, and sees only a copy of the response. */
+const REFUSED_SOCKET = Symbol.for('waypost.refusedSocket')
+
+export function getRefusedSocket({ webSocket }: Response): WebSocket | undefined {
+  return webSocket ? Reflect.get(webSocket, REFUSED_SOCKET) : undefined
+}
 
 // ---- errors that refuse a request ---------------------------------------------------------------
 

@@ -235,6 +235,6 @@ function createMisconfigurationFinder(features: readonly EdgeFeature[]): FindMis
 
   return memoized(names, (env: Env) => {
     const [invalidSetting] = findSettingProblems(table, env as unknown as Record<string, unknown>)
-    return invalidSetting ?? turnProblem(settings(env)) ?? missingBindingAdvice(env)
+    return invalidSetting ?? turnProblem(settings(env)) ?? missingBindingAdvice(env, features)
   })
 }

@@ -1,4 +1,4 @@
-// `npx waypost deploy --turn` gets a key for Cloudflare's TURN service, and tests it before the
+// `npx waypost secrets --turn` gets a key for Cloudflare's TURN service, and tests it before the
 // Worker starts to use it.
 
 import { turnFinding } from '../../client/core/doctor/udp-checks.ts'
@@ -13,7 +13,7 @@ const TIMEOUT_MS = 15_000
 const TEST_CREDENTIALS_SECONDS = 300
 
 const HOW_TO_GET_A_KEY =
-  'Create a TURN key at https://dash.cloudflare.com/?to=/:account/calls, and deploy again with its id in the\n' +
+  'Create a TURN key at https://dash.cloudflare.com/?to=/:account/calls, and try again with its id in the\n' +
   'environment variable TURN_KEY_ID and its token in TURN_KEY_API_TOKEN. Or set CLOUDFLARE_API_TOKEN to a\n' +
   'token that may edit both Workers and Realtime (formerly Calls).'
 
@@ -49,7 +49,7 @@ interface KeyCreation {
 }
 
 interface TurnSetupResult {
-  /** The secrets that the deploy must add. */
+  /** The secrets to add to the Worker. */
   readonly secrets: Record<string, string>
   /** What to tell the user before the upload, which may fail. */
   readonly notice?: string | undefined
@@ -58,7 +58,7 @@ interface TurnSetupResult {
 
 /**
  * Takes the key from the environment, or else keeps the Worker's, or else creates one. The key's id
- * is stored as a secret too, so that later deploys keep it without a change to wrangler.toml.
+ * is stored as a secret too, so that later deploys keep it without a change to any file.
  */
 export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   const { vars, secrets, env } = setup
@@ -73,7 +73,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
 
   if ('TURN_KEY_ID' in vars) {
     throw new CommandError(
-      'Your wrangler configuration sets TURN_KEY_ID, so nothing was deployed.',
+      'Your wrangler configuration sets TURN_KEY_ID, so nothing was stored.',
       'Remove that setting, because --turn stores the id as a secret.',
     )
   }
@@ -85,13 +85,13 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   // A server that does not answer is only reported, because this network may block UDP.
   if (result.kind === 'refused') {
     throw new CommandError(
-      `Cloudflare's server refuses the credentials of the TURN key ${key.id}, so nothing was deployed.`,
+      `Cloudflare's server refuses the credentials of the TURN key ${key.id}, so nothing was stored.`,
       CHECK_THE_KEY,
     )
   }
 
   // We cannot delete the key after a failure, because the Worker may have stored it by then.
-  const creationNotice = `Created the TURN key ${key.id}. If this deploy fails and the next one creates another key,\ndelete this one under Realtime in Cloudflare's dashboard.\n`
+  const creationNotice = `Created the TURN key ${key.id}. If this command fails and the next run creates another key,\ndelete this one under Realtime in Cloudflare's dashboard.\n`
   return {
     notice: keyFromEnv === undefined ? creationNotice : undefined,
     secrets: { TURN_KEY_ID: key.id, TURN_KEY_API_TOKEN: key.token },
@@ -102,7 +102,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
 function refuseUnsuitableEdge(setup: TurnSetup, production: Record<string, unknown>): void {
   if (production.TURN_URLS) {
     throw new CommandError(
-      'This edge has its own TURN servers in TURN_URLS, so nothing was deployed.',
+      'This edge has its own TURN servers in TURN_URLS, so nothing was stored.',
       'An edge can use only one provider. Remove that setting, or leave out --turn.',
     )
   }
@@ -110,7 +110,7 @@ function refuseUnsuitableEdge(setup: TurnSetup, production: Record<string, unkno
   const isOpen = findAuthSetting(production) === undefined
   if (isOpen && !setup.allowsTurnOnOpenEdge) {
     throw new CommandError(
-      `Nothing was deployed. Without TOKEN_SECRET or TOKEN_JWKS_URL this edge is open, so\n${OPEN_TURN_RISK}.`,
+      `Nothing was stored. Without TOKEN_SECRET or TOKEN_JWKS_URL this edge is open, so\n${OPEN_TURN_RISK}.`,
       'Set one of them. If an `authorize` hook closes your edge, or if you accept the risk, add --allow-open-turn.',
     )
   }
@@ -124,7 +124,7 @@ function findKeyInEnv(env: TurnSetup['env']): TurnKey | undefined {
 
   if (id || token) {
     const missing = id ? 'TURN_KEY_API_TOKEN' : 'TURN_KEY_ID'
-    throw new CommandError(`${missing} is not set, so nothing was deployed.`, HOW_TO_GET_A_KEY)
+    throw new CommandError(`${missing} is not set, so nothing was stored.`, HOW_TO_GET_A_KEY)
   }
 
   return undefined
@@ -134,15 +134,15 @@ function findKeyInEnv(env: TurnSetup['env']): TurnKey | undefined {
 async function createKey({ env, accountId, workerName }: TurnSetup): Promise<TurnKey> {
   if (!env.CLOUDFLARE_API_TOKEN) {
     throw new CommandError(
-      "wrangler's login cannot create a TURN key, so nothing was deployed.",
+      "wrangler's login cannot create a TURN key, so nothing was stored.",
       HOW_TO_GET_A_KEY,
     )
   }
 
   if (accountId === undefined) {
     throw new CommandError(
-      'It is unclear in which account to create the TURN key, so nothing was deployed.',
-      'Put account_id = "…" at the top of wrangler.toml, or set CLOUDFLARE_ACCOUNT_ID.',
+      'It is unclear in which account to create the TURN key, so nothing was stored.',
+      'Add account_id to your wrangler configuration, or set CLOUDFLARE_ACCOUNT_ID.',
     )
   }
 
@@ -160,7 +160,7 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
   if (!id || !token) {
     const cause = body?.errors?.[0]?.message ?? `status ${status}`
     throw new CommandError(
-      `Cloudflare returned no TURN key (${cause}), so nothing was deployed.`,
+      `Cloudflare returned no TURN key (${cause}), so nothing was stored.`,
       HOW_TO_GET_A_KEY,
     )
   }
@@ -179,7 +179,7 @@ async function requestCredentials(key: TurnKey, env: TurnSetup['env']): Promise<
 
   if (!ok || !Array.isArray(body?.iceServers)) {
     throw new CommandError(
-      `Cloudflare issued no credentials for the TURN key ${key.id} (status ${status}), so nothing was deployed.`,
+      `Cloudflare issued no credentials for the TURN key ${key.id} (status ${status}), so nothing was stored.`,
       CHECK_THE_KEY,
     )
   }
@@ -196,7 +196,7 @@ async function post<Body>(url: string, token: string, content: object): Promise<
     signal: AbortSignal.timeout(TIMEOUT_MS),
   }).catch((error: Error) => {
     const { origin } = new URL(url)
-    throw new CommandError(`No answer from ${origin} (${error.message}), so nothing was deployed.`)
+    throw new CommandError(`No answer from ${origin} (${error.message}), so nothing was stored.`)
   })
 
   // The caller reports the status of a response that is not JSON.
