@@ -27,7 +27,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     },
     async run([folder = '.'], { example = 'chat' }) {
       const { init } = await import('./init.ts')
-      return init(new Project(folder), example)
+      return init(folder, example)
     },
   }),
   dev: command({

@@ -3,47 +3,65 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { ensureDevVars } from './dev-vars.ts'
 
 /** The built file is one folder deeper than its source. */
-const PATH = import.meta.url.endsWith('.ts') ? '../examples' : '../../examples'
-const EXAMPLES_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
+const PATH = import.meta.url.endsWith('.ts') ? '..' : '../..'
+const PACKAGE_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
+const EXAMPLES_FOLDER = join(PACKAGE_FOLDER, 'examples')
 
 export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
   .filter((entry) => entry.isDirectory() && !['shared', 'node_modules'].includes(entry.name))
   .map(({ name }) => name)
 
-/** Shared files that every example needs, although its own files do not name them. */
-const ALWAYS_COPIED = ['tsconfig.json', 'palette.css']
+/** An example with an index.html gets these shared files, unless it has its own. */
+const VITE_APP_FILES = [
+  'palette.css',
+  'tsconfig.json',
+  'tsconfig.worker.json',
+  'vite.config.ts',
+  'worker.ts',
+  'wrangler.jsonc',
+]
 /** These serve only an example's installation in Waypost's repository. */
 const NEVER_COPIED = ['.npmrc', 'node_modules', 'package-lock.json', 'tsconfig.json']
 /** Becomes the app's tsconfig.json. Under that name, editors would apply it in the repository. */
 const TSCONFIG_TEMPLATE = 'tsconfig.template.json'
 
+/** The secrets that an example's Worker needs besides those of every edge. */
+const SECRETS: Readonly<Record<string, readonly string[]>> = {
+  worker: ['JWT_SECRET'],
+  workspace: ['TOKEN_SECRET', 'IDENTITY_SECRET', 'SESSION_SECRET'],
+}
+
+const readJson = (path: string) => JSON.parse(readFileSync(join(PACKAGE_FOLDER, path), 'utf8'))
+
 /**
  * Returns the text of each file of a standalone app: the example's own files, and beside them those
  * that it uses from examples/shared.
  */
-export function exampleFiles(example: string): ReadonlyMap<string, string> {
+export function exampleFiles(example: string, workerName = example): Map<string, string> {
   const ownFiles = readFolder(example)
+  if (example === 'edge') {
+    // It does not end in .jsonc, because wrangler would prefer the wrangler.json of a parent folder.
+    const config = { name: workerName, main: 'worker.ts', ...readJson('dist/edge/wrangler.json') }
+    ownFiles.set('wrangler.json', `${JSON.stringify(config, null, 2)}\n`)
+  }
 
   const ownText = [...ownFiles.values()].join('\n')
+  const implied = ownFiles.has('index.html') ? VITE_APP_FILES : []
   const sharedFiles = [...readFolder('shared')].filter(
-    ([name]) => ALWAYS_COPIED.includes(name) || ownText.includes(`../shared/${name}`),
+    ([name]) => implied.includes(name) || ownText.includes(`../shared/${name}`),
   )
 
-  const hasServerConfig = ownFiles.has('tsconfig.worker.json')
-  const toStandalone = (text: string) => {
-    // The shared files end up beside the others, and the app does not use our linter.
-    const plain = text
+  // The shared files end up beside the others, and the app does not use our linter.
+  const toStandalone = (text: string) =>
+    text
       .replaceAll('../../shared/', '../')
       .replaceAll('../shared/', './')
       .replace(TSCONFIG_TEMPLATE, 'tsconfig.json')
+      .replace('"name": "my-app"', `"name": "${workerName}"`)
       .replace(/^.* biome-ignore .*\n/gm, '')
-
-    // The shared tsconfig.json excludes the server's files. Unless the server has a tsconfig of its
-    // own, we remove that exclusion, so that any functions that the developer adds are checked.
-    return hasServerConfig ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
-  }
 
   return new Map([...sharedFiles, ...ownFiles].map(([name, text]) => [name, toStandalone(text)]))
 }
@@ -65,9 +83,30 @@ function readFolder(name: string, subfolder = ''): Map<string, string> {
   return new Map(files)
 }
 
-export function writeFiles(folder: string, files: ReadonlyMap<string, string>): void {
+/** Writes an example's files, and generates the local secrets of its Worker. */
+export function writeExample(folder: string, example: string, files = exampleFiles(example)): void {
   for (const [name, text] of files) {
     mkdirSync(join(folder, posix.dirname(name)), { recursive: true })
     writeFileSync(join(folder, name), text)
   }
+
+  if (files.has('worker.ts')) {
+    ensureDevVars(folder, SECRETS[example])
+  }
+}
+
+/** Returns the packages that an example imports, other than Waypost and Node's own modules. */
+export function importedPackages(example: string): string[] {
+  const code = [...exampleFiles(example).values()].join('\n')
+  const imports = code.matchAll(/\b(?:from |import[ (])'((?:@[\w-]+\/)?[\w-]+)['/]/g)
+  const names = new Set([...imports].map(([, name = '']) => name))
+
+  return [...names].filter((name) => name !== 'waypost')
+}
+
+/** Returns the version of the given package that Waypost's own tests use. */
+export function testedVersion(name: string): string | undefined {
+  // Packages that only the examples use, such as their editor, are listed in their own manifest.
+  const versionIn = (manifest: string) => readJson(manifest).devDependencies[name]
+  return versionIn('package.json') ?? versionIn('examples/package.json')
 }

@@ -1,54 +1,78 @@
-// `npx waypost init` creates a small, working application from one of the examples.
+// `npx waypost init` creates a small, working application from one of the examples. It only adds:
+// no existing file is replaced, and no field of package.json is changed. It also runs on Node 20.
 
+import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join, relative, resolve, sep } from 'node:path'
-import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
-import { EXAMPLES, exampleFiles, writeFiles } from './examples.ts'
-import { BUILT_EDGE } from './local-edge/local-edge.ts'
-import { type PackageJson, type Project, readPackageJson } from './project.ts'
-import { CommandError, say } from './terminal.ts'
+import { basename, delimiter, dirname, join, relative, resolve, sep } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { VERSION } from '../protocol/core/base/version.ts'
+import { ignoreInGit } from './dev-vars.ts'
 import {
-  INSTALL_SCRIPTS,
-  isNodeRecent,
-  npmInstall,
+  EXAMPLES,
+  exampleFiles,
+  importedPackages,
   testedVersion,
-  WAYPOST_FOLDER,
-} from './tools.ts'
+  writeExample,
+} from './examples.ts'
+import { CommandError, say } from './terminal.ts'
 
-/**
- * These tools are pinned to the versions that Waypost is tested with, because npm would choose
- * older ones when it runs on an old Node.
- */
-const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
-
-/** The secrets that an example's server needs for itself. */
-const EXAMPLE_SECRETS: Readonly<Record<string, readonly string[]>> = {
-  functions: ['JWT_SECRET'],
-  workspace: ['SESSION_SECRET'],
+interface Manifest {
+  readonly name?: string
+  readonly type?: string
+  readonly packageManager?: string
+  readonly scripts?: Readonly<Record<string, string>>
+  readonly dependencies?: Readonly<Record<string, string>>
+  readonly devDependencies?: Readonly<Record<string, string>>
+  readonly allowScripts?: Readonly<Record<string, boolean>>
 }
 
-/**
- * Returns the secrets that an example needs, including those of `waypost/server` if it uses that.
- */
-export function exampleSecrets(example: string): string[] {
-  const sources = [...exampleFiles(example).values()]
-  const hasBackend = sources.some((text) => text.includes("'waypost/server'"))
-  const backendSecrets = hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []
-
-  return [...backendSecrets, ...(EXAMPLE_SECRETS[example] ?? [])]
+/** Everything that is to be written into one folder. */
+interface App {
+  readonly folder: string
+  readonly example: string
+  readonly files: Map<string, string>
+  readonly startCommand: string
 }
+
+const VITE_SCRIPTS = {
+  dev: 'vite',
+  build: 'vite build',
+  preview: 'vite preview',
+  deploy: 'vite build && wrangler deploy',
+}
+
+const LOCKFILES = {
+  'pnpm-lock.yaml': 'pnpm',
+  'yarn.lock': 'yarn',
+  'bun.lock': 'bun',
+  'package-lock.json': 'npm',
+}
+
+/** npm and pnpm run a package's install script only if the project allows it. */
+const INSTALL_SCRIPTS = { esbuild: true, node: true, workerd: true }
+const PNPM_SETTINGS = 'pnpm-workspace.yaml'
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
-const IGNORED_WITH_NEXTJS = ['.next', 'next-env.d.ts', '.env.local', 'app.sqlite']
+const IGNORED_WITH_NEXTJS = ['node_modules', '.next', 'next-env.d.ts', '.env.local', 'app.sqlite']
 
-const README = `
-This app is built with Waypost. Its peers meet at the *edge*, a Cloudflare Worker that runs and is
-deployed together with the app.
+/**
+ * The search path without the folders that npx has added. Their `node` is not the machine's, and
+ * the installation may replace it.
+ */
+const MACHINE_PATH = (process.env.PATH ?? '')
+  .split(delimiter)
+  .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
+  .join(delimiter)
+
+const readme = (name: string, manager: string) => `# ${name}
+
+This app is built with Waypost. Its peers meet at the *edge*, which is part of the Cloudflare Worker
+in \`worker.ts\`.
 
 \`\`\`sh
-npm install
-npx waypost dev      # Runs the app and its edge on this machine
-npx waypost deploy   # Publishes both to your Cloudflare account
+${manager} install
+${manager} run dev      # Runs the app and its edge on this machine
+${manager} run deploy   # Publishes both to your Cloudflare account
 \`\`\`
 
 Local secrets belong in \`.dev.vars\`. A deploy does not upload that file, so read
@@ -65,11 +89,8 @@ Waypost's API differs from that of similar libraries. Every error has a \`hint\`
 [the list of errors](node_modules/waypost/docs/reference/errors.md) explains each \`code\`.
 `
 
-/**
- * Writes the files of the example, then installs what they need. Throws if any of the example's
- * files already exists in the folder.
- */
-export function init(project: Project, example: string): void {
+/** Writes the example and installs what it needs. If any file is in the way, it writes nothing. */
+export function init(path: string, example: string): void {
   if (!EXAMPLES.includes(example)) {
     throw new CommandError(
       `There is no example "${example}".`,
@@ -77,168 +98,216 @@ export function init(project: Project, example: string): void {
     )
   }
 
-  const { folder } = project
-  mkdirSync(folder, { recursive: true })
+  const folder = resolve(path)
+  const manager = findPackageManager(folder)
+  const app = planApp(folder, example, manager)
+  const apps = example === 'nextjs' ? [app, planApp(join(folder, 'edge'), 'edge', manager)] : [app]
 
-  const files = exampleFiles(example)
-  const existing = [...files.keys()].filter((name) => existsSync(join(folder, name)))
-  if (existing.length > 0) {
+  for (const { folder, example, files } of apps) {
+    mkdirSync(folder, { recursive: true })
+    ignoreInGit(folder, example === 'nextjs' ? IGNORED_WITH_NEXTJS : IGNORED)
+    writeExample(folder, example, files)
+  }
+
+  install(apps, manager)
+
+  const changeFolder = folder === process.cwd() ? '' : `  cd ${relative('.', folder)}\n`
+  say(`\nDone. Start it with:\n\n${changeFolder}  ${app.startCommand}`)
+}
+
+function planApp(folder: string, example: string, manager: string): App {
+  const name = workerName(folder)
+  const files = exampleFiles(example, name)
+  const template: Manifest = {
+    scripts: VITE_SCRIPTS,
+    ...JSON.parse(files.get('package.json') ?? '{}'),
+  }
+  const present = existsSync(folder) ? readdirSync(folder) : []
+
+  files.set('README.md', files.get('README.md') ?? readme(name, manager))
+  if (present.some((file) => /^readme(\.|$)/i.test(file))) {
+    files.delete('README.md')
+  }
+
+  // A second configuration with another extension would hide the first one, or be ignored.
+  const conflicts = new Set([
+    ...[...files.keys()].filter(
+      (file) => file !== 'package.json' && existsSync(join(folder, file)),
+    ),
+    ...present.filter((file) => /^(vite\.config|wrangler)\.\w+$/.test(file)),
+  ])
+  if (conflicts.size > 0) {
     throw new CommandError(
-      `${existing.join(', ')} would be replaced.`,
-      'Choose a new folder: `npx waypost init my-app`.',
+      `${folder} already has ${[...conflicts].join(', ')}.`,
+      'Choose a new folder: `npx waypost init my-app`. To add Waypost to this app, see\n' +
+        'node_modules/waypost/docs/guides/existing-app.md',
     )
   }
 
-  writeFiles(folder, files)
-  writeReadme(project)
-
-  const packages = packagesImportedBy([...files.values()].join('\n'))
-  writePackageJson(project, packages, toolsFor(files, packages))
-
-  if (!project.hasOwnWorker) {
-    writeWorkerConfig(project, files.get('worker.ts'))
-  }
-
-  // The Next.js example starts its edge itself, and generates its secrets when it does.
-  const isNextjs = packages.includes('next')
-  const secrets = isNextjs ? [] : exampleSecrets(example)
-  if (secrets.length > 0) {
-    ensureDevVars(folder, secrets)
-  }
-
-  ignoreInGit(folder, isNextjs ? [...IGNORED, ...IGNORED_WITH_NEXTJS] : IGNORED)
-  install(folder, isNextjs ? 'npm run dev' : 'npx waypost dev')
-}
-
-/** A README that the folder already has is kept, however its name is spelt. */
-export function writeReadme({ name, folder }: Pick<Project, 'name' | 'folder'>): void {
-  const hasReadme = readdirSync(folder).some((file) => /^readme(\.|$)/i.test(file))
-  if (!hasReadme) {
-    writeFileSync(join(folder, 'README.md'), `# ${name}\n${README}`)
-  }
-}
-
-/** Returns the development dependencies of an example with these files and imported packages. */
-function toolsFor(files: ReadonlyMap<string, string>, packages: readonly string[]): string[] {
-  const tools = [...TOOLS]
-  if (packages.includes('react')) {
-    tools.push('@types/react', '@types/react-dom')
-  }
-
-  if (packages.includes('next')) {
-    tools.push('@types/node')
-  }
-
-  if (files.has('tsconfig.worker.json')) {
-    tools.push('@cloudflare/workers-types')
-  }
-
-  return tools
-}
-
-function install(folder: string, startCommand: string): void {
-  say('Installing Vite, wrangler and Node. This downloads several hundred megabytes …')
-  npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
-
-  if (!isNodeRecent()) {
-    say(
-      `\nnpm may warn (EBADENGINE) that Node ${process.versions.node} is too old for these tools. They run on the app's own copy of Node instead.`,
+  // Even adding a `type` would change how Node loads the scripts that a project already has.
+  const existing = readManifest(folder)
+  const hasNoCode = present.every((file) =>
+    /^\.git|^node_modules$|\.(json|lock|md|tgz|yaml)$/.test(file),
+  )
+  const type = existing?.type ?? (hasNoCode ? 'module' : undefined)
+  if (type === 'commonjs' && example === 'nextjs') {
+    throw new CommandError(
+      'This example consists of ES modules, but package.json has "type": "commonjs".',
+      'Choose a new folder: `npx waypost init my-app --example nextjs`.',
     )
   }
 
-  const path = relative(process.cwd(), folder)
-  const changeFolder = path === '' ? '' : `  cd ${path}\n`
-  say(`\nDone. Start the app with:\n\n${changeFolder}  ${startCommand}`)
-}
-
-/**
- * Generates wrangler.json if the example has a Worker, whose source is `workerSource`. The example
- * does not include that file, because its bindings depend on the edge's features. Each class that
- * the Worker defines is bound as a Durable Object.
- */
-export function writeWorkerConfig(
-  { name, folder }: Pick<Project, 'name' | 'folder'>,
-  workerSource?: string,
-): void {
-  if (workerSource === undefined) {
-    return
+  const viteConfig = files.get('vite.config.ts')
+  if (type !== 'module' && viteConfig !== undefined) {
+    files.delete('vite.config.ts')
+    files.set('vite.config.mts', viteConfig)
   }
 
-  const assets = {
-    directory: 'dist',
-    binding: 'ASSETS',
-    run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'],
-  }
-
-  const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
-  for (const [, className = ''] of workerSource.matchAll(/^export class (\w+)/gm)) {
-    edge.durable_objects.bindings.push({ name: className, class_name: className })
-    edge.exports[className] = { type: 'durable-object', storage: 'sqlite' }
-  }
-
-  const config = { name, main: 'worker.ts', ...edge, assets }
-  writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
-}
-
-/** Returns the packages that the code imports, other than Waypost and Node's own modules. */
-function packagesImportedBy(code: string): string[] {
-  const imports = code.matchAll(/ from '((?:@[\w-]+\/)?[\w-]+)['/]/g)
-  const names = [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
-
-  // Next.js imports react-dom on the app's behalf, and its version must be that of React.
-  return names.includes('next') ? [...names, 'react-dom'] : names
-}
-
-/**
- * Creates package.json, or adds what is missing to the one that exists. The examples are ES
- * modules, so `type` is the one field that is overwritten.
- */
-function writePackageJson(
-  { folder, name }: Project,
-  packages: readonly string[],
-  tools: readonly string[],
-): void {
-  const found = readPackageJson(folder)
-  const existing: PackageJson & { private?: true } = found ?? { private: true }
-  if (found !== undefined && found.type !== 'module') {
-    say('The example consists of ES modules, so package.json now has "type": "module".')
-  }
-
-  // Packages that the application already has keep their versions.
-  const installed = { ...existing.dependencies, ...existing.devDependencies }
-  const isMissing = (name: string) => !(name in installed)
-  const missingVersions = (names: readonly string[]) =>
-    Object.fromEntries(names.filter(isMissing).map((name) => [name, testedVersion(name)]))
-
-  const merged = {
+  const manifest = {
     name,
-    ...existing,
-    type: 'module',
-    scripts: { dev: 'waypost dev', deploy: 'waypost deploy', ...existing.scripts },
-    dependencies: {
-      waypost: findWaypostTarball(folder) ?? `^${readPackageJson(WAYPOST_FOLDER)?.version}`,
-      ...missingVersions(packages),
-      ...existing.dependencies,
-    },
-    devDependencies: { ...missingVersions(tools), ...existing.devDependencies },
-    allowScripts: { ...INSTALL_SCRIPTS, ...existing.allowScripts },
+    ...(existing ?? { private: true }),
+    type,
+    scripts: { ...template.scripts, ...existing?.scripts },
+    ...addDependencies(folder, example, template),
+    ...(manager === 'npm' && { allowScripts: { ...INSTALL_SCRIPTS, ...existing?.allowScripts } }),
+  }
+  files.set('package.json', `${JSON.stringify(manifest, null, 2)}\n`)
+
+  // A new package needs its own settings, or pnpm would install the project around it instead.
+  const governing = existing === undefined ? [folder] : withParents(folder)
+  if (manager === 'pnpm' && !governing.some((each) => existsSync(join(each, PNPM_SETTINGS)))) {
+    const lines = Object.keys(INSTALL_SCRIPTS).map((name) => `  ${name}: true\n`)
+    files.set(PNPM_SETTINGS, `allowBuilds:\n${lines.join('')}`)
   }
 
-  writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)
+  const devScript = template.scripts?.dev
+  const startCommand =
+    manifest.scripts.dev === devScript ? `${manager} run dev` : `npx ${devScript}`
+  return { folder, example, files, startCommand }
 }
 
 /**
- * Returns the tarball that this package was installed from. Returns undefined if the package came
- * from a registry.
+ * Returns the folder's dependencies together with those that it lacks. We pin the tested versions,
+ * because npm would choose older ones when it runs on an old Node.
  */
-function findWaypostTarball(folder: string): string | undefined {
-  const installedIn = join(WAYPOST_FOLDER, '..', '..')
-  const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
-  const specifier = dependencies?.waypost ?? devDependencies?.waypost
-  if (!specifier?.startsWith('file:')) {
-    return undefined
+function addDependencies(folder: string, example: string, template: Manifest) {
+  const files = exampleFiles(example)
+  const imported = importedPackages(example)
+  const usesReact = imported.includes('react')
+  const tools = [
+    ...(files.has('vite.config.ts')
+      ? ['@cloudflare/vite-plugin', '@cloudflare/workers-types', 'vite']
+      : []),
+    ...(files.has('worker.ts') ? ['wrangler'] : ['@types/node']),
+    ...(files.has('tsconfig.json') ? ['typescript'] : []),
+    ...(usesReact ? ['@types/react', '@types/react-dom'] : []),
+    ...(hasRecentNode() ? [] : ['node']),
+  ]
+  const libraries = [
+    ...imported.filter((name) => !tools.includes(name)),
+    ...(usesReact ? ['react-dom'] : []),
+    ...Object.keys(template.dependencies ?? {}),
+    'waypost',
+  ]
+
+  const { dependencies, devDependencies } = readManifest(folder) ?? {}
+  const installed = { ...dependencies, ...devDependencies }
+  const versions: Manifest['dependencies'] = {
+    ...template.dependencies,
+    waypost: ownSpecifier(folder),
+  }
+  const pinMissing = (names: readonly string[]) => {
+    const missing = names.filter((name) => !(name in installed)).sort()
+    return Object.fromEntries(missing.map((name) => [name, versions[name] ?? testedVersion(name)]))
   }
 
-  const tarball = resolve(installedIn, specifier.slice('file:'.length))
-  return `file:${relative(folder, tarball).replaceAll(sep, '/')}`
+  return {
+    dependencies: { ...dependencies, ...pinMissing(libraries) },
+    devDependencies: { ...devDependencies, ...pinMissing(tools) },
+  }
+}
+
+/** wrangler needs Node 22.19 or newer. */
+function hasRecentNode(): boolean {
+  const env = { ...process.env, PATH: MACHINE_PATH }
+  const { stdout } = spawnSync('node', ['--version'], { env, encoding: 'utf8' })
+  const [major = 0, minor = 0] = stdout?.match(/\d+/g)?.map(Number) ?? []
+
+  return major > 22 || (major === 22 && minor >= 19)
+}
+
+/** Returns the tarball that this package was installed from, or else its version. */
+function ownSpecifier(folder: string): string {
+  for (const project of withParents(dirname(fileURLToPath(import.meta.url)))) {
+    const { dependencies, devDependencies } = readManifest(project) ?? {}
+    const specifier = dependencies?.waypost ?? devDependencies?.waypost
+    if (specifier?.startsWith('file:')) {
+      const tarball = resolve(project, specifier.slice('file:'.length))
+      return `file:${relative(folder, tarball).replaceAll(sep, '/')}`
+    }
+  }
+
+  return `^${VERSION}`
+}
+
+/** There is no fixed default, because two Workers with the same name would replace each other. */
+function workerName(folder: string): string {
+  const name = (readManifest(folder)?.name ?? basename(folder)).replace(/^@.*\//, '')
+  if (name === 'edge') {
+    return `${workerName(dirname(folder))}-edge`
+  }
+
+  const words = name.toLowerCase().match(/[a-z\d]+/g)
+  if (words === null) {
+    throw new CommandError(
+      `Cannot derive a Worker name from "${name}", because it has no ASCII letters or digits.`,
+      'Put a `name` of letters and digits into package.json.',
+    )
+  }
+
+  return words.join('-')
+}
+
+/** Returns the package manager of the nearest project, or else the one that runs this command. */
+function findPackageManager(folder: string): string {
+  const clues = withParents(folder).flatMap((project) => [
+    readManifest(project)?.packageManager,
+    Object.entries(LOCKFILES).find(([file]) => existsSync(join(project, file)))?.[1],
+  ])
+  const clue = clues.find(Boolean) ?? process.env.npm_config_user_agent
+
+  return Object.values(LOCKFILES).find((manager) => clue?.startsWith(manager)) ?? 'npm'
+}
+
+function install(apps: readonly App[], manager: string): void {
+  say(`Installing with ${manager}. This downloads several hundred megabytes …`)
+  if (!hasRecentNode()) {
+    say("This machine's Node is too old for wrangler, so the app gets its own copy.")
+  }
+
+  // In CI, pnpm would otherwise refuse to add the new packages to its lockfile.
+  const flags = { npm: '--no-audit --no-fund --loglevel=error', pnpm: '--no-frozen-lockfile' }
+  const command = `${manager} install ${flags[manager as keyof typeof flags] ?? ''}`
+  const env = { ...process.env, PATH: MACHINE_PATH }
+  const folders = apps.map(({ folder }) => folder)
+
+  for (const cwd of folders) {
+    const { status } = spawnSync(command, { cwd, env, stdio: 'inherit', shell: true })
+    if (status !== 0) {
+      throw new CommandError(
+        `\`${manager} install\` failed.`,
+        `Fix the problem shown above, then run it in ${folders.join(' and ')}.`,
+      )
+    }
+  }
+}
+
+function readManifest(folder: string): Manifest | undefined {
+  const path = join(folder, 'package.json')
+  return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
+}
+
+function withParents(folder: string): string[] {
+  const parent = dirname(folder)
+  return parent === folder ? [folder] : [folder, ...withParents(parent)]
 }

@@ -135,7 +135,7 @@ const SLOW = [
 const WITH_CHROMIUM = [
   '*.browser',
   '{conformance,first-app}.build',
-  'examples/{functions,nextjs,partykit,workspace}.build',
+  'examples/{nextjs,partykit,worker,workspace}.build',
   'short.faults',
   '{pages,webassembly}.recipes',
 ]

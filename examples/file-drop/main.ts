@@ -23,7 +23,7 @@ $<HTMLInputElement>('#link').value = location.href
 $('#local').hidden = location.hostname !== 'localhost'
 $('#invite').onclick = copyLink
 
-// The edge never sees a password. But passwords need HTTPS, which `npx waypost dev --host` lacks,
+// The edge never sees a password. But passwords need HTTPS, which `npm run dev -- --host` lacks,
 // so there the secret becomes the room's name.
 const waypost = createClient({ edge: '/edge' })
 const presence = { name: guestName() }

@@ -1,7 +1,7 @@
-// Runs the app together with a local edge. With `--production`, it builds the app first.
+// Runs the app together with the edge in edge/. With `--production`, it builds the app first.
 //
-// The first run generates the secrets. The app's are in .env.local, the edge's are in .dev.vars,
-// and TOKEN_SECRET is in both.
+// The first run generates the secrets. The app's are in .env.local, the edge's are in
+// edge/.dev.vars, and TOKEN_SECRET is in both.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -10,7 +10,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { parseArgs, parseEnv } from 'node:util'
 
 const NEXT = 'node_modules/next/dist/bin/next'
-const WAYPOST = 'node_modules/waypost/dist/cli/index.js'
+const WRANGLER = 'edge/node_modules/wrangler/bin/wrangler.js'
 
 const { values: options } = parseArgs({
   options: {
@@ -39,7 +39,7 @@ const { TOKEN_SECRET } = updateFile(
   ['TOKEN_SECRET', 'IDENTITY_SECRET', 'BETTER_AUTH_SECRET'],
   { BETTER_AUTH_URL: appUrl, NEXT_PUBLIC_EDGE: `http://localhost:${options['edge-port']}/edge` },
 )
-updateFile('.dev.vars', ['BACKEND_SECRET'], {
+updateFile('edge/.dev.vars', ['BACKEND_SECRET'], {
   TOKEN_SECRET,
   ORIGINS: appUrl,
   DOCUMENT_WEBHOOK_URL: `${appUrl}/api/changes`,
@@ -48,7 +48,7 @@ updateFile('.dev.vars', ['BACKEND_SECRET'], {
 const children: ChildProcess[] = []
 
 async function run(...args: string[]): Promise<number> {
-  const child = spawn(process.execPath, args, { stdio: 'inherit' })
+  const child = spawn(process.execPath, args, { stdio: ['ignore', 'inherit', 'inherit'] })
   children.push(child)
 
   const [exitCode] = await once(child, 'exit')
@@ -66,7 +66,7 @@ async function runApp(): Promise<number> {
 
 // Whichever ends first takes the others with it.
 process.exitCode = await Promise.race([
-  run(WAYPOST, 'dev', '--port', options['edge-port']),
+  run(WRANGLER, 'dev', '--cwd', 'edge', '--port', options['edge-port']),
   runApp(),
   ...['SIGINT', 'SIGTERM'].map((signal) => once(process, signal).then(() => 0)),
 ])

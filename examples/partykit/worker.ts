@@ -1,7 +1,6 @@
 // A PartyKit server and the Waypost edge in one Worker. The server decides who leads the auction,
 // because bidders cannot be trusted with that. Their chat goes through Waypost, so this Worker
-// cannot read it. `npx waypost init` writes wrangler.json, which binds `Auction` and the objects of
-// the edge.
+// cannot read it.
 import { type Connection, Server, type WSMessage } from 'partyserver'
 import { edge } from 'waypost/edge'
 import { type Bid, parseBid } from './bid.ts'

@@ -1,5 +1,5 @@
 // The team's board. Its cards are in the room's document, which everyone who may enter the room can
-// edit, and so can the bot in functions.ts. A card's photo is an attachment of that document.
+// edit, and so can the bot in worker.ts. A card's photo is an attachment of that document.
 import { useState } from 'react'
 import type { SharedDocument } from 'waypost/documents'
 import { useContent } from 'waypost/react'

@@ -1,6 +1,6 @@
 // A team workspace with logins, a board, chat, private documents, direct messages and files.
 // Start reading here: this file connects, workspace.tsx lays out the page, each view has its own
-// file, and functions.ts is the server.
+// file, and worker.ts is the server.
 import { StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
 import { useRetry, useWaypost, WaypostProvider } from 'waypost/react'
@@ -10,7 +10,7 @@ import { Avatar, ErrorBoundary, Problem, post, useAction } from './components.ts
 import { TEAM } from './team.ts'
 import { Workspace } from './workspace.tsx'
 
-// `npx waypost deploy` writes sw.js, with which the page starts without a network.
+// The build writes sw.js, with which the page starts without a network.
 if (import.meta.env.PROD) {
   navigator.serviceWorker?.register('/sw.js')
 }
@@ -76,7 +76,7 @@ function SignIn({ onSignedIn }: { onSignedIn(): void }) {
       ))}
       <Problem error={error} />
       <p className="notice">
-        This is a demo login without passwords. Replace it in functions.ts before you deploy.
+        This is a demo login without passwords. Replace it in worker.ts before you deploy.
       </p>
     </main>
   )

@@ -63,8 +63,7 @@ function examplePage(name: string): string {
   const files = find(CODE, folder)
     .filter((file) => file !== 'package-lock.json')
     .sort((a, b) => rank(a) - rank(b))
-  const start = files.includes('package.json') ? 'npm run dev' : 'npx waypost dev'
-  const commands = `npx waypost init my-app --example ${name}\ncd my-app\n${start}`
+  const commands = `npx waypost init my-app --example ${name}\ncd my-app\nnpm run dev`
   const [picture] = find(`docs/images/examples/${name}.*`)
 
   return [
@@ -74,7 +73,7 @@ function examplePage(name: string): string {
       ? [
           'To create your own copy of this example and run it:',
           codeBlock('sh', commands),
-          'It also uses the [shared files](shared), which `init` copies into your app.',
+          '`init` also copies the [shared files](shared) that it uses into your app.',
         ]
       : ['The [examples](README.md) have these files in common.']),
     ...files.flatMap((file) => [

@@ -202,9 +202,7 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     return ada
   },
 
-  'own-worker': async (open) => (await trio(open, '3 people are here'))[0],
-
-  async functions(open) {
+  async worker(open) {
     const page = await open('Curious Fox')
     await shows(page, 'Online')
     await click(page, 'Log in')

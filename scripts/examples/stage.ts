@@ -2,8 +2,6 @@
 // documentation.
 
 import type { Page } from 'playwright-core'
-import { ensureDevVars } from '../../cli/dev-vars.ts'
-import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
 import { NextjsApp } from '../../test/examples/nextjs-app.ts'
 import type { TestBrowser } from '../../test/support/pages/browser.ts'
@@ -29,12 +27,11 @@ export async function withExample(
   cleanup.defer(() => app.remove())
 
   if (app instanceof ExampleApp) {
-    ensureDevVars(app.folder, exampleSecrets(example))
     await app.run('vite', 'build')
   }
 
   const server = await (app instanceof ExampleApp
-    ? app.dev('dist')
+    ? app.preview()
     : app.start({ isProduction: true }))
   cleanup.defer(async () => void (await server.stop()))
   cleanup.defer(() => browser.closePages())

@@ -3,8 +3,7 @@
 
 import { join } from 'node:path'
 import { build } from 'vite'
-import { exampleFiles } from '../../cli/examples.ts'
-import { installFolder } from '../install-folder.ts'
+import { installExtraPackages } from '../../test/examples/example-app.ts'
 import { packageSources } from '../package-sources.ts'
 import { root } from '../paths.ts'
 
@@ -13,10 +12,7 @@ if (name === undefined || outDir === undefined) {
   throw new Error('Name an example and an output folder.')
 }
 
-const usesEditor = [...exampleFiles(name).values()].some((text) => text.includes("from '@tiptap/"))
-if (usesEditor) {
-  installFolder('examples')
-}
+installExtraPackages(name)
 
 console.log('Building the page …')
 await build({

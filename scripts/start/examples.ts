@@ -24,7 +24,6 @@ export const GALLERY: readonly Example[] = [
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
   { name: 'publish', summary: 'A public note in the DHT, which outlasts its author’s visit.' },
-  { name: 'functions', summary: 'Your own server routes beside the edge.', hasServer: true },
-  { name: 'own-worker', summary: 'The edge inside a Worker that you write.', hasServer: true },
+  { name: 'worker', summary: 'Your own server routes beside the edge.', hasServer: true },
   { name: 'partykit', summary: 'An auction that a PartyKit server decides.', hasServer: true },
 ]

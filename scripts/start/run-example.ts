@@ -1,8 +1,6 @@
 // Runs an example that has server code as a standalone app, in a temporary folder and with an edge
 // of its own. It sends the app's URL to its parent (job.ts), and ends together with it.
 
-import { ensureDevVars } from '../../cli/dev-vars.ts'
-import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
 import { NextjsApp } from '../../test/examples/nextjs-app.ts'
 import { buildEdge } from '../build-edge.ts'
@@ -38,13 +36,12 @@ if (name === 'nextjs') {
 } else {
   const app = new ExampleApp(name)
   process.once('exit', () => app.remove())
-  ensureDevVars(app.folder, exampleSecrets(name))
 
   console.log('Building the page …')
   await app.run('vite', 'build')
 
   console.log('Starting its server …')
-  server = app.dev('dist')
+  server = app.preview()
 }
 
 const { url } = await server

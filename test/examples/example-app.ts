@@ -4,6 +4,7 @@
 import { execFile, spawn } from 'node:child_process'
 import {
   copyFileSync,
+  existsSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -12,17 +13,22 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { promisify } from 'node:util'
+import { dirname, join } from 'node:path'
+import { promisify, stripVTControlCharacters } from 'node:util'
 import { DEV_VARS } from '../../cli/dev-vars.ts'
-import { exampleFiles } from '../../cli/examples.ts'
-import { writeWorkerConfig } from '../../cli/init.ts'
+import { exampleFiles, importedPackages, writeExample } from '../../cli/examples.ts'
 import { installFolder } from '../../scripts/install-folder.ts'
 import { root } from '../../scripts/paths.ts'
 import { logStreams } from '../support/servers/child-output.ts'
 import { freePort } from '../support/servers/local-edge.ts'
 
-const CLI = join(root, 'dist/cli/index.js')
+const TOOLS = {
+  waypost: join(root, 'dist/cli/index.js'),
+  vite: join(root, 'node_modules/vite/bin/vite.js'),
+  wrangler: join(root, 'node_modules/wrangler/bin/wrangler.js'),
+}
+type Tool = keyof typeof TOOLS
+
 const env = {
   ...process.env,
   NODE_ENV: undefined,
@@ -35,15 +41,34 @@ export interface RunningApp {
   stop(): Promise<unknown>
 }
 
+/** Installs and returns the packages that an example takes from examples/package.json. */
+export function installExtraPackages(example: string): string[] {
+  const names = importedPackages(example).filter(
+    (name) => !existsSync(join(root, 'node_modules', name)),
+  )
+  if (names.length > 0) {
+    installFolder('examples')
+  }
+
+  return names
+}
+
 export class ExampleApp {
   readonly folder = mkdtempSync(join(tmpdir(), 'waypost-example-'))
 
   constructor(example: string) {
     const files = exampleFiles(example)
-    for (const [name, text] of files) {
-      this.write(name, text)
+
+    // Apps that start at the same moment would choose the same port for their debuggers.
+    const viteConfig = files.get('vite.config.ts')
+    if (viteConfig !== undefined) {
+      files.set(
+        'vite.config.ts',
+        viteConfig.replace('[waypost()', '[waypost({ inspectorPort: false })'),
+      )
     }
 
+    writeExample(this.folder, example, files)
     this.write('package.json', JSON.stringify({ name: example, type: 'module' }))
     const modules = join(this.folder, 'node_modules')
     mkdirSync(modules)
@@ -57,12 +82,10 @@ export class ExampleApp {
       symlinkSync(join(root, 'node_modules', name), join(modules, name), 'junction')
     }
 
-    if ([...files.values()].some((text) => text.includes("from '@tiptap/"))) {
-      installFolder('examples')
-      symlinkSync(join(root, 'examples/node_modules/@tiptap'), join(modules, '@tiptap'), 'junction')
+    for (const name of installExtraPackages(example)) {
+      mkdirSync(dirname(join(modules, name)), { recursive: true })
+      symlinkSync(join(root, 'examples/node_modules', name), join(modules, name), 'junction')
     }
-
-    writeWorkerConfig({ name: example, folder: this.folder }, files.get('worker.ts'))
   }
 
   write(name: string, text: string): void {
@@ -73,10 +96,9 @@ export class ExampleApp {
    * Runs a command-line tool and resolves to its output. Rejects with the error output if the
    * command fails.
    */
-  async run(tool: 'waypost' | 'vite' | 'wrangler', ...args: string[]): Promise<string> {
-    const script = tool === 'waypost' ? CLI : join(root, 'node_modules', tool, 'bin', `${tool}.js`)
+  async run(tool: Tool, ...args: string[]): Promise<string> {
     return (
-      await promisify(execFile)(process.execPath, [script, ...args], { cwd: this.folder, env })
+      await promisify(execFile)(process.execPath, [TOOLS[tool], ...args], { cwd: this.folder, env })
     ).stdout
   }
 
@@ -94,17 +116,20 @@ export class ExampleApp {
     }
 
     return new Promise((resolve) =>
-      execFile(process.execPath, [CLI, ...args], options, (error, stdout, stderr) =>
+      execFile(process.execPath, [TOOLS.waypost, ...args], options, (error, stdout, stderr) =>
         resolve({ ok: error === null, output: stdout + stderr }),
       ),
     )
   }
 
-  /** Runs `waypost dev`. Resolves when it has printed the address of the app. */
-  async dev(...args: string[]): Promise<RunningApp> {
-    const port = await freePort()
-    const ports = ['--port', `${port}`, '--edge-port', `${await freePort()}`]
-    return this.#start(['dev', ...args, ...ports], port)
+  /** Serves the sources, as `npm run dev` does. */
+  dev(): Promise<RunningApp> {
+    return this.#startVite('dev')
+  }
+
+  /** Serves the result of `vite build`, which is what a deploy would publish. */
+  preview(): Promise<RunningApp> {
+    return this.#startVite('preview')
   }
 
   /** Runs `waypost serve` with the settings of .dev.vars. */
@@ -113,11 +138,22 @@ export class ExampleApp {
     copyFileSync(join(this.folder, DEV_VARS), join(data, 'settings.env'))
 
     const port = await freePort()
-    return this.#start(['serve', ...args, '--data', data, '--listen', `127.0.0.1:${port}`], port)
+    return this.#start(
+      'waypost',
+      ['serve', ...args, '--data', data, '--listen', `127.0.0.1:${port}`],
+      port,
+    )
   }
 
-  #start(args: readonly string[], port: number): Promise<RunningApp> {
-    const child = spawn(process.execPath, [CLI, ...args], {
+  async #startVite(command: string): Promise<RunningApp> {
+    const port = await freePort()
+    const address = ['--host', '127.0.0.1', '--port', `${port}`, '--strictPort']
+    return this.#start('vite', [command, ...address], port)
+  }
+
+  /** Resolves when the tool has printed the address of the app. */
+  #start(tool: Tool, args: readonly string[], port: number): Promise<RunningApp> {
+    const child = spawn(process.execPath, [TOOLS[tool], ...args], {
       cwd: this.folder,
       env,
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -133,17 +169,15 @@ export class ExampleApp {
 
     return new Promise((resolve, reject) => {
       child.stdout.on('data', (chunk: Buffer) => {
-        output += chunk.toString()
+        output += stripVTControlCharacters(chunk.toString())
 
-        const url = /your app +(\S+)\/\s/.exec(output)?.[1]
-        if (url?.endsWith(`:${port}`)) {
+        const [url] = new RegExp(`http://\\S+:${port}`).exec(output) ?? []
+        if (url !== undefined) {
           resolve({ url, stop })
-        } else if (url !== undefined) {
-          void stop()
         }
       })
 
-      void ended.then(() => reject(new Error(`waypost ${args[0]} exited:\n${output}`)))
+      void ended.then(() => reject(new Error(`${tool} ${args[0]} exited:\n${output}`)))
     })
   }
 

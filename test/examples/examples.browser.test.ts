@@ -1,5 +1,5 @@
-// Runs the examples in two Chromium tabs, and serves them in the same way as `npx waypost dev`
-// does. The examples that have a server need the built package, so other files run them.
+// Runs the examples' pages in two Chromium tabs, with the sources of the client and the edge. The
+// examples that have a server of their own need the built package, so other files run them.
 
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'

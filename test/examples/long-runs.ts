@@ -16,8 +16,11 @@ async function deployAll(): Promise<LongRunResult> {
   for (const example of EXAMPLES.filter((name) => name !== 'nextjs')) {
     const app = new ExampleApp(example)
     try {
-      await app.run('vite', 'build')
-      const output = await app.run('waypost', 'deploy', 'dist', '--dry-run')
+      if (example !== 'edge') {
+        await app.run('vite', 'build')
+      }
+
+      const output = await app.run('wrangler', 'deploy', '--dry-run')
       counts[example] = /Total Upload: (.*)/.exec(output)?.[1] ?? ''
     } catch (error) {
       faults.push(`${example}: ${error}`)
@@ -41,7 +44,7 @@ function sendLargeFile(megabytes: number): LongRunResult {
 }
 
 export const runs: LongRuns = {
-  /** Runs `npx waypost deploy dist --dry-run` for each example. */
+  /** Runs `wrangler deploy --dry-run` for each example. */
   deploy: { run: deployAll },
   /** Runs the tests of the workspace with a file of `size` megabytes. */
   file: { size: 200, run: sendLargeFile },

@@ -15,7 +15,7 @@ import {
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
-import { exampleFiles, writeFiles } from '../../cli/examples.ts'
+import { writeExample } from '../../cli/examples.ts'
 import { installFolder } from '../../scripts/install-folder.ts'
 import { dist, root } from '../../scripts/paths.ts'
 import { freePort } from '../support/servers/local-edge.ts'
@@ -40,7 +40,8 @@ export class NextjsApp {
 
   constructor() {
     installFolder('examples/nextjs')
-    writeFiles(this.folder, exampleFiles('nextjs'))
+    writeExample(this.folder, 'nextjs')
+    writeExample(join(this.folder, 'edge'), 'edge')
 
     // React, Yjs and the tools are found further up, in the repository's own packages.
     const waypost = join(this.folder, 'node_modules/waypost')
@@ -54,6 +55,11 @@ export class NextjsApp {
     for (const name of readdirSync(MODULES).filter((name) => !name.startsWith('.'))) {
       symlinkSync(join(MODULES, name), join(this.folder, 'node_modules', name), 'junction')
     }
+
+    const edgeModules = join(this.folder, 'edge/node_modules')
+    mkdirSync(edgeModules)
+    symlinkSync(waypost, join(edgeModules, 'waypost'), 'junction')
+    symlinkSync(join(root, 'node_modules/wrangler'), join(edgeModules, 'wrangler'), 'junction')
   }
 
   /** Runs the example's own command, and resolves once the app answers. */

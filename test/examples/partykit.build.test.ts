@@ -1,4 +1,4 @@
-// Runs examples/partykit with `waypost dev` and the built package: a partyserver class and the edge
+// Runs examples/partykit with Vite and the built package: a partyserver class and the edge
 // in one Worker, and two tabs that use both.
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, it, onTestFinished } from 'vitest'

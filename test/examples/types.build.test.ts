@@ -3,11 +3,10 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { EXAMPLES, exampleFiles } from '../../cli/examples.ts'
 import { root } from '../../scripts/paths.ts'
 import { ExampleApp } from './example-app.ts'
 
-const servers = EXAMPLES.filter((example) => exampleFiles(example).has('tsconfig.worker.json'))
+const servers = ['chat', 'partykit', 'worker', 'workspace']
 
 it.each([
   ['chat', 'tsconfig.json'],

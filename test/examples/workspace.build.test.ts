@@ -6,8 +6,6 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { ensureDevVars } from '../../cli/dev-vars.ts'
-import { exampleSecrets } from '../../cli/init.ts'
 import { root } from '../../scripts/paths.ts'
 import { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import { TestBrowser } from '../support/pages/browser.ts'
@@ -37,7 +35,6 @@ let [adaLaptop, adaPhone, bobLaptop, bobPhone] = [] as unknown as [Device, Devic
 
 beforeAll(async () => {
   app = new ExampleApp('workspace')
-  ensureDevVars(app.folder, exampleSecrets('workspace'))
   await app.run('vite', 'build')
 
   // Without WebRTC, a device that loses its connection to the server is really offline.
@@ -127,8 +124,8 @@ const showsPhoto = ({ page }: Device) =>
 const editor = ({ page }: Device) => page.getByRole('textbox', { name: 'Document', exact: true })
 
 describe.each([
-  { host: 'dev --cloud', start: () => app.dev('dist', '--cloud') },
-  { host: 'serve', start: () => app.serve('dist') },
+  { host: 'vite', start: () => app.dev() },
+  { host: 'serve', start: () => app.serve() },
 ])('a lone first visitor under `waypost $host`', ({ start }) => {
   useServer(start)
   let ada: Device
@@ -175,7 +172,7 @@ describe.each([
 })
 
 describe('two people with two devices each', () => {
-  useServer(() => app.dev('dist'))
+  useServer(() => app.preview())
 
   it('shows a card and its photo on a board that fits any screen', async () => {
     adaLaptop = await signIn('Ada', 1280)

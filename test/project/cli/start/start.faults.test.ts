@@ -45,7 +45,7 @@ it('builds an example on its first visit and after an edit, and can retry a fail
   const readChat = () => read('/examples/chat/')
 
   const gallery = await read('/examples/')
-  for (const name of EXAMPLES) {
+  for (const name of EXAMPLES.filter((name) => name !== 'edge')) {
     expect(gallery).toContain(`href="/examples/${name}/"`)
   }
 

@@ -1,5 +1,4 @@
-// Server functions beside a static site, written with hono. A request is served from a matching
-// file if there is one, and otherwise by this app. wrangler.toml declares the bindings.
+// A Worker with routes of its own beside the edge. wrangler.jsonc declares their paths and bindings.
 import { type Context, Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { html } from 'hono/html'
@@ -8,6 +7,9 @@ import { type JwtVariables, jwt, sign } from 'hono/jwt'
 import { proxy } from 'hono/proxy'
 import { secureHeaders } from 'hono/secure-headers'
 import { timeout } from 'hono/timeout'
+import { edge } from 'waypost/edge'
+
+export * from 'waypost/edge/objects'
 
 interface Env {
   readonly JWT_SECRET: string
@@ -22,7 +24,19 @@ const addressOf = (c: Context) => c.req.header('CF-Connecting-IP') ?? '127.0.0.1
 // Headers, and a request filter.
 app.use(secureHeaders())
 app.use(ipRestriction(addressOf, { denyList: ['203.0.113.0/24'] }))
+
+// The edge has its own size limits and cache rules, so it comes before ours.
+app.mount('/edge', edge().fetch, { replaceRequest: false })
+
 app.use(bodyLimit({ maxSize: 1_000_000 }))
+
+// Cloudflare may cache a response without this header, and then show it to another user.
+app.use(async (c, next) => {
+  await next()
+  if (!c.res.headers.has('Cache-Control')) {
+    c.header('Cache-Control', 'no-store')
+  }
+})
 
 // A rate limit. This demo has no login: a real one checks a password here.
 app.post('/auth/login', async (c) => {
@@ -37,7 +51,7 @@ app.post('/auth/login', async (c) => {
 })
 
 // A route that needs a valid token. Before you deploy, run
-// `npx wrangler secret put JWT_SECRET --name my-app`.
+// `npx wrangler secret put JWT_SECRET`.
 app.use('/api/me', (c, next) => jwt({ secret: c.env.JWT_SECRET, alg: 'HS256' })(c, next))
 app.get('/api/me', (c) => c.json({ user: c.get('jwtPayload').sub }))
 

@@ -1,16 +1,19 @@
-// The application's server, which runs in the same Worker as the edge. It has a login, the handler
-// that tells Waypost who is signed in, and a bot.
+// The application's server. Beside the edge, it has a login, the handler that tells Waypost who is
+// signed in, and a bot.
 //
 // DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace it before you deploy.
 //
 // `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with
-// `npx waypost wrangler secret put NAME --name my-app`.
+// `npx wrangler secret put NAME`.
 import { type Context, Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { getSignedCookie, setSignedCookie } from 'hono/cookie'
 import { csrf } from 'hono/csrf'
+import { edge } from 'waypost/edge'
 import { createBackend } from 'waypost/server'
 import { BOT, type Card, FIRST_CARDS, person, ROOM, TEAM } from './team.ts'
+
+export * from 'waypost/edge/objects'
 
 interface Env {
   readonly TOKEN_SECRET: string
@@ -23,14 +26,15 @@ interface Env {
 const LOGIN_SECONDS = 30 * 24 * 3600
 const USER_IDS = TEAM.map(({ id }) => id)
 
-const app = new Hono<{ Bindings: Env }>().basePath('/api')
+const app = new Hono<{ Bindings: Env }>()
+app.mount('/edge', edge().fetch, { replaceRequest: false })
 
 // Without this, a form on another site could sign a visitor in as someone else.
-app.use(csrf())
+app.use('/api/*', csrf())
 // Parsing a large body would let any stranger use up the server's memory.
-app.use(bodyLimit({ maxSize: 10_000 }))
+app.use('/api/*', bodyLimit({ maxSize: 10_000 }))
 
-app.post('/login', async (c) => {
+app.post('/api/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()
   if (!USER_IDS.includes(userId)) {
     return c.text('There is no such user.', 403)
@@ -77,14 +81,14 @@ async function loginOf(c: Context<{ Bindings: Env }>) {
 }
 
 // The one route that Waypost needs. `knownUsers` get mail and documents before they ever sign in.
-app.all('/waypost', async (c) => {
+app.all('/api/waypost', async (c) => {
   const login = await loginOf(c)
   const access = login && { ...login, rooms: [ROOM], knownUsers: USER_IDS }
   return createBackend(c.env).authorize(c.req.raw, access)
 })
 
 // The bot puts a stand-up on the board. A webhook or a cron job would make the same calls.
-app.post('/bot', async (c) => {
+app.post('/api/bot', async (c) => {
   const backend = createBackend(c.env)
   const login = await loginOf(c)
   if (login === undefined || (await backend.hasLoginEnded(login))) {

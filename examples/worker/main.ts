@@ -1,9 +1,9 @@
-// A page that uses the edge and its own server functions (functions.ts). Once it is deployed, it
+// A page that uses the edge and the other routes of its Worker (worker.ts). Once it is deployed, it
 // also starts without a network.
 import { createClient } from 'waypost'
 import { $, el, guestName, showError, showPeopleIn, showStatus } from '../shared/ui.ts'
 
-// `npx waypost deploy` writes sw.js.
+// The build writes sw.js.
 if (import.meta.env.PROD) {
   navigator.serviceWorker?.register('/sw.js')
 }
