@@ -2,7 +2,7 @@
 // no existing file is replaced, and no field of package.json is changed. It also runs on Node 20.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, delimiter, dirname, join, relative, resolve, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { VERSION } from '../protocol/core/base/version.ts'
@@ -34,7 +34,7 @@ interface App {
   readonly startCommand: string
 }
 
-const VITE_SCRIPTS = {
+export const VITE_SCRIPTS = {
   dev: 'vite',
   build: 'vite build',
   preview: 'vite preview',

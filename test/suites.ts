@@ -95,7 +95,7 @@ const STANDARD = [
  */
 const SLOW = [
   // These install, build or serve whole applications.
-  '{conformance,first-app,cli/deploy,cli/serve,server/functions}.build',
+  '{conformance,apps/frameworks,cli/deploy,cli/serve,server/functions}.build',
   'examples/{examples.browser,nextjs.build,types.build,workspace.build}',
   '{automerge,pages,tinybase,types,webassembly}.recipes',
   'project/{build-removal.client,operations.client,start.browser}',
@@ -134,7 +134,7 @@ const SLOW = [
 
 const WITH_CHROMIUM = [
   '*.browser',
-  '{conformance,first-app}.build',
+  '{conformance,apps/*}.build',
   'examples/{nextjs,partykit,worker,workspace}.build',
   'short.faults',
   '{pages,webassembly}.recipes',

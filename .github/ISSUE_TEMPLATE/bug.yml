@@ -31,8 +31,8 @@ body:
     attributes:
       label: Where does the edge run?
       options:
-        - On my machine (waypost dev)
-        - On Cloudflare (waypost deploy)
+        - On my machine (vite or wrangler dev)
+        - On Cloudflare (wrangler deploy)
         - On my own server (waypost serve)
         - In tests (waypost/test)
   - type: textarea

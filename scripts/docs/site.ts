@@ -30,7 +30,7 @@ export interface Site {
 
 const HOME = 'docs/index.md'
 const IMAGE = /\.(?:png|jpe?g|gif|webp|svg)$/
-const CODE = '**/*.{ts,tsx,js,jsx,html,css,toml,json}'
+const CODE = '**/*.{ts,tsx,js,jsx,html,css,json,jsonc}'
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
 const find = (pattern: string, folder = '.') =>

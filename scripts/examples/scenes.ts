@@ -4,7 +4,7 @@ import type { Page } from 'playwright-core'
 import { createPage, draw, notesOf, serveFonts, signUp } from '../../test/examples/nextjs-app.ts'
 import { click, converse, furnishWorkspace, type Open, shows } from './stage.ts'
 
-async function trio(open: Open, isReady = '3 here'): Promise<[Page, Page, Page]> {
+async function trio(open: Open): Promise<[Page, Page, Page]> {
   const fox = await open('Curious Fox')
   const hash = await fox.evaluate(() => location.hash)
   const pages: [Page, Page, Page] = [
@@ -14,7 +14,7 @@ async function trio(open: Open, isReady = '3 here'): Promise<[Page, Page, Page]>
   ]
 
   for (const page of pages) {
-    await shows(page, isReady)
+    await shows(page, '3 here')
   }
 
   return pages

@@ -1,6 +1,5 @@
-// Tests examples/functions with `npx waypost dev dist`, which serves what `npx waypost deploy dist`
-// would publish.
-import { readdirSync, readFileSync } from 'node:fs'
+// Tests examples/worker with `vite`, and with `vite preview`, which serves what a deploy publishes.
+import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -21,7 +20,7 @@ let server: Awaited<ReturnType<ExampleApp['dev']>>
 
 beforeAll(async () => {
   await new Promise<void>((resolve) => origin.listen(0, '127.0.0.1', resolve))
-  app = new ExampleApp('functions')
+  app = new ExampleApp('worker')
   const { port } = origin.address() as AddressInfo
   app.write('.dev.vars', `JWT_SECRET=of-no-deployment\nUPSTREAM_URL=http://127.0.0.1:${port}\n`)
   browser = await TestBrowser.launch()
@@ -38,42 +37,34 @@ const shows = (page: Page, text: string) => page.getByText(text).waitFor()
 /** The development server and a deployment must route requests in the same way. */
 async function expectRoutes(): Promise<void> {
   expect(await (await ask('/hello/Ada', PAGE_LOAD)).text()).toContain('<h1>Hello, Ada</h1>')
-  expect(await (await ask('/rooms/7', PAGE_LOAD)).text()).toContain('<title>Functions</title>')
+  expect(await (await ask('/rooms/7', PAGE_LOAD)).text()).toContain('<title>Worker</title>')
   expect((await ask('/edge/health')).status).toBe(200)
   expect((await ask('/assets/missing-Ab3dEf9h.js')).status).toBe(404)
   expect((await ask('/api/missing', PAGE_LOAD)).status).toBe(404)
 }
 
-describe('waypost dev', () => {
+describe('vite', () => {
   afterAll(() => server?.stop())
 
-  it('serves the sources, the functions and the edge at one address', async () => {
+  it('serves the sources, the routes and the edge at one address', async () => {
     server = await app.dev()
     await expectRoutes()
   })
 
   it('does not serve files that contain secrets', async () => {
-    for (const path of [
-      '/.dev.vars',
-      '/.dev.vars?raw',
-      `/@fs${app.folder}/.dev.vars`,
-      '/.waypost/dev/wrangler.json',
-    ]) {
-      expect(await (await ask(path)).text(), path).not.toMatch(/PASS_SECRET|durable_objects/)
+    for (const path of ['/.dev.vars', '/.dev.vars?raw', `/@fs${app.folder}/.dev.vars`]) {
+      expect(await (await ask(path)).text(), path).not.toMatch(/JWT_SECRET/)
     }
   })
 })
 
-describe('waypost dev dist', () => {
+describe('vite preview', () => {
   beforeAll(async () => {
     await app.run('vite', 'build')
-    server = await app.dev('dist')
+    server = await app.preview()
   })
 
-  it(
-    'routes a request to a matching file first, then to the functions, and finally to index.html',
-    expectRoutes,
-  )
+  it('routes requests as the development server does', expectRoutes)
 
   it('serves responses to Chromium with Brotli, early hints and the correct Cache-Control header', async () => {
     const page = await browser.emptyPage()
@@ -119,7 +110,7 @@ describe('waypost dev dist', () => {
     await page.close()
   })
 
-  it('runs functions that filter requests, check tokens and rate-limit logins', async () => {
+  it('has routes that filter requests, check tokens and rate-limit logins', async () => {
     expect(
       (await ask('/hello/Eve', { headers: { 'CF-Connecting-IP': '203.0.113.9' } })).status,
     ).toBe(403)
@@ -128,7 +119,7 @@ describe('waypost dev dist', () => {
     await expect.poll(login, { interval: 1 }).toBe(429)
   })
 
-  it("runs functions that resize images and rewrite an origin's pages", async () => {
+  it("has routes that resize images and rewrite an origin's pages", async () => {
     const body = readFileSync(join(root, 'docs/images/history.png'))
     const thumbnail = await ask('/api/thumbnail', { method: 'POST', body })
     expect(thumbnail.headers.get('Content-Type')).toBe('image/webp')
@@ -154,32 +145,10 @@ describe('waypost dev dist', () => {
     await expect(page.goto(`${server.url}/api/me`)).rejects.toThrow('ERR_CONNECTION_REFUSED')
   })
 
-  it('serves 404.html for an unknown page if the site has one', async () => {
-    app.write('dist/404.html', '<h1>No such page</h1>')
-    server = await app.dev('dist')
-    const answer = await ask('/rooms/7', PAGE_LOAD)
-    expect([answer.status, await answer.text()]).toEqual([404, '<h1>No such page</h1>'])
-    await server.stop()
-  })
-
-  it('a dry-run deploy includes the bindings of the edge and the functions, and leaves dist unchanged', async () => {
-    const output = await app.run('waypost', 'deploy', 'dist', '--dry-run')
+  it("deploys the app's own bindings together with those of the edge", async () => {
+    const output = await app.run('wrangler', 'deploy', '--dry-run')
     for (const binding of ['ROOMS', 'ASSETS', 'IMAGES', 'LOGINS']) {
       expect(output).toContain(`env.${binding}`)
     }
-
-    expect(output).toContain('the Worker "functions"')
-    expect(readdirSync(join(app.folder, 'dist'))).toEqual(['404.html', 'assets', 'index.html'])
-  })
-
-  it("a deploy refuses a missing folder, the project's root folder, and an invalid setting", async () => {
-    await expect(app.run('waypost', 'deploy', 'build')).rejects.toThrow(
-      '"build" is not a folder, or is empty',
-    )
-    await expect(app.run('waypost', 'deploy', '.')).rejects.toThrow('holds the whole project')
-    app.write('wrangler.toml', '[vars]\nROOM_REGION = "europe"\n')
-    await expect(app.run('waypost', 'deploy', 'dist', '--dry-run')).rejects.toThrow(
-      'ROOM_REGION must be one of',
-    )
   })
 })

@@ -125,8 +125,8 @@ const editor = ({ page }: Device) => page.getByRole('textbox', { name: 'Document
 
 describe.each([
   { host: 'vite', start: () => app.dev() },
-  { host: 'serve', start: () => app.serve() },
-])('a lone first visitor under `waypost $host`', ({ start }) => {
+  { host: 'waypost serve', start: () => app.serve() },
+])('a lone first visitor under $host', ({ start }) => {
   useServer(start)
   let ada: Device
 

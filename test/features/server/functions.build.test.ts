@@ -1,9 +1,8 @@
-// Tests the packaged `waypost/server` in an application's functions, under each command that runs
-// them.
+// Tests the packaged `waypost/server` in an application's Worker, under each command that runs it.
 
-import { mkdirSync, readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { SERVER_USER_ID } from '../../../client/index.ts'
 import { root } from '../../../scripts/paths.ts'
 import { ExampleApp } from '../../examples/example-app.ts'
@@ -11,12 +10,15 @@ import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { IDENTITY_SECRET, newUser, openUser } from '../../support/clients/users.ts'
 import { ServedEdge } from '../../support/servers/served-edge.ts'
 
-const FUNCTIONS = `import { fields } from 'waypost/documents'
+const WORKER = `import { fields } from 'waypost/documents'
+import { edge } from 'waypost/edge'
 import { createBackend } from 'waypost/server'
+export * from 'waypost/edge/objects'
+const waypost = edge()
 export default {
-  async fetch(request, env) {
+  async fetch(request, env, context) {
     const userId = new URL(request.url).searchParams.get('user')
-    if (userId === null) return new Response(null, { status: 404 })
+    if (userId === null) return waypost.fetch(request, env, context)
 
     const backend = createBackend(env)
     await backend.send('alerts', 'The build failed', { to: { userId } })
@@ -31,11 +33,10 @@ export default {
 }`
 
 const app = new ExampleApp('chat')
-rmSync(join(app.folder, 'index.html'))
-mkdirSync(join(app.folder, 'site'))
-app.write('site/index.html', '<h1>Hello</h1>')
-app.write('functions.js', FUNCTIONS)
+app.write('index.html', '<h1>Hello</h1>')
+app.write('worker.ts', WORKER)
 app.write('.dev.vars', `TOKEN_SECRET="${TOKEN_SECRET}"\nIDENTITY_SECRET="${IDENTITY_SECRET}"\n`)
+beforeAll(() => app.run('vite', 'build'))
 afterAll(() => app.remove())
 
 async function expectWorkingBot(origin: string): Promise<void> {
@@ -53,8 +54,8 @@ async function expectWorkingBot(origin: string): Promise<void> {
   await waypost.close()
 }
 
-it.for(['dev site', 'dev site --cloud'])('works under `waypost %s`', async (command) => {
-  const { url, stop } = await app.dev(...command.split(' ').slice(1))
+it.for(['dev', 'preview'] as const)('works under `vite %s`', async (command) => {
+  const { url, stop } = await app[command]()
   onTestFinished(async () => {
     await stop()
   })
@@ -65,7 +66,6 @@ it('works under `waypost serve`', async () => {
   await using edge = await ServedEdge.start({
     folder: app.folder,
     cli: join(root, 'dist/cli/index.js'),
-    args: ['site'],
     env: { TOKEN_SECRET, IDENTITY_SECRET },
   })
 

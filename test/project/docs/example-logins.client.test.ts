@@ -26,7 +26,7 @@ const ENV = {
 }
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
-const [tutorialCode = ''] = /^\/\/ functions\.ts\n[^`]*/m.exec(read('docs/tutorial.md')) ?? []
+const [tutorialCode = ''] = /^\/\/ worker\.ts\n[^`]*/m.exec(read('docs/tutorial.md')) ?? []
 const folder = mkdtempSync(join(tmpdir(), 'waypost-logins-'))
 
 let edge: LocalEdge
@@ -35,7 +35,7 @@ const apps = {} as Record<'tutorial' | 'workspace', Hono>
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
   apps.tutorial = await loadApp('tutorial', tutorialCode)
-  apps.workspace = await loadApp('workspace', read('examples/workspace/functions.ts'))
+  apps.workspace = await loadApp('workspace', read('examples/workspace/worker.ts'))
 }, 90_000)
 
 afterAll(async () => {
@@ -46,7 +46,10 @@ afterAll(async () => {
 async function loadApp(name: string, code: string): Promise<Hono> {
   const outfile = join(folder, `${name}.mjs`)
   const server = pathToFileURL(join(root, 'client/features/server/index.ts')).href
+
+  // The mounted edge runs only in workerd, so we remove its lines.
   const contents = code
+    .replace(/^.*('waypost\/edge|app\.mount\().*$/gm, '')
     .replace("'waypost/server'", JSON.stringify(server))
     .replaceAll('createBackend(c.env)', `createBackend(c.env, { edge: '${edge.url}' })`)
 

@@ -2,15 +2,14 @@
 // the page's own commands and code blocks, checks each "Try it", and stops before the steps that
 // need a Cloudflare account. Run it with `npm run test:long -- project --tutorial`.
 
-import { execFileSync, execSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execSync } from 'node:child_process'
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
 import { findBrowser } from '../../../scripts/find-browser.mjs'
 import { root } from '../../../scripts/paths.ts'
+import { Program } from '../../support/platforms/programs.ts'
 import { packPackage } from '../../support/setup/built-package.ts'
 
 /** Vite bundles the package when the first page loads, which is slow on a busy machine. */
@@ -70,33 +69,11 @@ async function withDev<Result>(
   browser: Browser,
   use: (url: string) => Promise<Result>,
 ): Promise<Result> {
-  const dev = spawn('npx', ['waypost', 'dev'], {
-    cwd: app,
-    env,
-    stdio: ['ignore', 'pipe', 'inherit'],
-  })
-
-  const closed = once(dev, 'close')
+  await using dev = new Program('sh', ['-c', blocks(2, 'sh')[0]], { ...env, NO_COLOR: '1' }, app)
   try {
-    const url = await new Promise<string>((resolve, reject) => {
-      createInterface(dev.stdout).on('line', (line) => {
-        const [, url] = /your app +(\S+)/.exec(line) ?? []
-        if (url !== undefined) {
-          resolve(url)
-        }
-      })
-
-      closed.then(
-        () => reject(new Error('npx waypost dev ended before it printed an address')),
-        reject,
-      )
-    })
-
-    return await use(url)
+    return await use(await dev.waitFor((output) => /Local: +(\S+)\s/.exec(output)?.[1]))
   } finally {
     await Promise.all(browser.contexts().map((context) => context.close()))
-    dev.kill()
-    await closed
   }
 }
 
@@ -179,7 +156,6 @@ export async function followTutorial(): Promise<void> {
   try {
     run(blocks(1, 'sh')[0].replace(/path\/to\/\S+/, tarball), folder)
     write('index.html', blocks(1, 'html')[0])
-    write('tsconfig.json', blocks(1, 'json')[0])
     write('types.ts', blocks(2, 'ts')[0])
     write('main.ts', blocks(2, 'ts')[1])
     await withDev(app, browser, (url) => asGuests(app, browser, url))
@@ -189,7 +165,7 @@ export async function followTutorial(): Promise<void> {
       join(app, '.dev.vars'),
       blocks(4, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'),
     )
-    write('functions.ts', blocks(4, 'ts')[0])
+    write('worker.ts', blocks(4, 'ts')[0])
 
     const [client, login] = blocks(5, 'ts')
     const main = readFileSync(join(app, 'main.ts'), 'utf8')
@@ -199,9 +175,7 @@ export async function followTutorial(): Promise<void> {
       await asZoe(browser, url)
     })
 
-    execFileSync(process.execPath, [join(root, 'node_modules/typescript/bin/tsc'), '-p', app], {
-      stdio: 'inherit',
-    })
+    run('npx tsc && npx tsc -p tsconfig.worker.json', app)
     run(blocks(8, 'sh')[0], app)
   } finally {
     await browser.close()

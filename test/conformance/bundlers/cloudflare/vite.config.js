@@ -1,5 +1,5 @@
 // Builds the page and the Worker together.
 
-import { cloudflare } from '@cloudflare/vite-plugin'
+import { waypost } from 'waypost/vite'
 
-export default { plugins: [cloudflare({ inspectorPort: false })] }
+export default { plugins: [waypost({ inspectorPort: false })] }

@@ -1,0 +1,103 @@
+// Installs the packed package into a new app and into an existing one, whose Workers mount the edge.
+
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, inject, it } from 'vitest'
+import { TestBrowser } from '../support/pages/browser.ts'
+import {
+  expectGreetings,
+  expectOwnRoute,
+  greetingCode,
+  INSTALLING,
+  SECRET,
+  SERVER_CODE,
+  UserProject,
+} from './user-project.ts'
+
+let browser: TestBrowser
+beforeAll(async () => {
+  browser = await TestBrowser.launch()
+})
+afterAll(() => browser?.close())
+
+it("turns an empty folder into a chat with the README's commands", INSTALLING, async () => {
+  await using stack = new AsyncDisposableStack()
+  const app = new UserProject(stack)
+  app.write('package.json', '{}')
+  await app.run(`npm install "${inject('packed').tarball}" && npx waypost init`)
+  app.write('.dev.vars', `PLANTED=${SECRET}\n`)
+  app.write(
+    'worker.ts',
+    `app.get('/api/planted', (c) => c.text('${SERVER_CODE} ' + c.env.PLANTED))`,
+  )
+
+  const { url, stop } = await app.start('npm run dev --')
+  const [ada, bob] = [await browser.emptyPage(), await browser.emptyPage()]
+  await Promise.all([ada.goto(url), bob.goto(url)])
+  await ada.getByText('2 here').waitFor()
+  await ada.getByRole('textbox', { name: 'Message' }).fill('hello')
+  await ada.getByRole('button', { name: 'Send' }).click()
+  await bob.getByText('hello', { exact: true }).waitFor()
+  await expectOwnRoute(url)
+
+  // A page without a bundler loads the client from the edge.
+  const joined = `import('/edge/waypost.js').then(async ({ createClient }) => {
+    return (await createClient({ edge: '/edge' }).room('lobby').ready).name
+  })`
+  expect(await ada.evaluate(joined)).toBe('lobby')
+  await browser.closePages()
+
+  expect(await app.run(`npx waypost doctor ${url}`)).toContain('This machine connects')
+  await stop()
+  await app.expectSafeDeploy('npm run deploy --')
+})
+
+/** These five lines are all that docs/guides/own-worker.md asks of an existing app. */
+function addEdge(app: UserProject): void {
+  const addAfter = (line: string, added: string) =>
+    app.replace('worker.js', line, `${line}\n${added}`)
+
+  app.replace(
+    'vite.config.js',
+    "{ cloudflare } from '@cloudflare/vite-plugin'",
+    "{ waypost } from 'waypost/vite'",
+  )
+  app.replace('vite.config.js', 'cloudflare(', 'waypost(')
+  addAfter("from 'hono/secure-headers'", "import { edge } from 'waypost/edge'")
+  addAfter("from 'waypost/edge'", "export * from 'waypost/edge/objects'")
+  addAfter(
+    'app.use(secureHeaders())',
+    "app.mount('/edge', edge().fetch, { replaceRequest: false })",
+  )
+}
+
+it('adds the edge to a hono app with pnpm, and keeps its own routes', INSTALLING, async () => {
+  await using stack = new AsyncDisposableStack()
+  const app = new UserProject(stack)
+  cpSync(join(import.meta.dirname, 'hono'), app.folder, { recursive: true })
+  app.write('.dev.vars', `PLANTED=${SECRET}\n`)
+  await app.usePnpm()
+  await app.run(`pnpm add "${inject('packed').tarball}"`)
+
+  addEdge(app)
+  app.write('main.js', `import { createClient } from 'waypost'\n${greetingCode('/edge')}`)
+  app.write('index.html', '<script type="module" src="/main.js"></script>')
+  expect(await app.expectSafeDeploy('pnpm run deploy')).toContain('env.COUNTER')
+
+  for (const [index, script] of ['dev', 'preview'].entries()) {
+    const { url, stop } = await app.start(`pnpm run ${script}`)
+    await expectGreetings(browser, `${url}/any/page`)
+    await expectOwnRoute(url)
+
+    const count = await fetch(`${url}/api/count`)
+    expect(await count.json()).toBe(index + 1)
+    expect(count.headers.get('X-Frame-Options')).toBe('SAMEORIGIN')
+
+    // The app's fallback page must not take the place of the dashboard.
+    const dashboard = await browser.emptyPage()
+    await dashboard.goto(`${url}/edge/`)
+    await dashboard.locator('.playground[data-phase=ready]').waitFor()
+    await browser.closePages()
+    await stop()
+  }
+})

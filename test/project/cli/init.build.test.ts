@@ -1,0 +1,116 @@
+// Tests what the packed `waypost init` writes, with stand-ins for the machine's Node and package
+// managers, and that plain npm can resolve the result. The tests in test/apps run such apps.
+
+import { chmodSync, existsSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, inject, it } from 'vitest'
+import { EXAMPLES, importedPackages } from '../../../cli/examples.ts'
+import { INSTALLING, UserProject } from '../../apps/user-project.ts'
+
+const stack = new AsyncDisposableStack()
+const project = new UserProject(stack)
+
+beforeAll(async () => {
+  project.write('package.json', '{}')
+  await project.run(`npm install --omit=optional "${inject('packed').tarball}"`)
+
+  const standIns = { node: '$NODE_VERSION', npm: 'ran npm', pnpm: 'ran pnpm' }
+  for (const [name, output] of Object.entries(standIns)) {
+    project.write(`bin/${name}`, `#!/bin/sh\necho ${output}\n`)
+    chmodSync(join(project.folder, 'bin', name), 0o755)
+  }
+}, INSTALLING.timeout)
+afterAll(() => stack.disposeAsync())
+
+function init(args: string, nodeVersion = 'v24.0.0'): Promise<string> {
+  const machine = `PATH="$PWD/bin" NODE_VERSION=${nodeVersion}`
+  return project.run(`${machine} "${process.execPath}" node_modules/.bin/waypost init ${args}`)
+}
+
+const readJson = (path: string) => JSON.parse(project.read(path))
+const filesIn = (folder: string) => readdirSync(join(project.folder, folder))
+
+it("keeps a project's README and every field of its package.json, and uses its pnpm", async () => {
+  const manifest = { type: 'commonjs', scripts: { dev: 'mine' }, devDependencies: { hono: '4' } }
+  project.write('mine/package.json', JSON.stringify(manifest))
+  project.write('mine/pnpm-lock.yaml', '')
+  project.write('mine/readme.txt', 'Mine')
+
+  expect(await init('mine')).toMatch(/ran pnpm.*npx vite/s)
+  expect(readJson('mine/package.json')).toMatchObject(manifest)
+  expect(readJson('mine/package.json').dependencies).not.toHaveProperty('hono')
+  expect(filesIn('mine')).toContain('vite.config.mts')
+  expect(filesIn('mine')).not.toContain('README.md')
+})
+
+it('does not turn existing scripts into ES modules', async () => {
+  project.write('scripts/build.js', "require('node:fs')")
+  await init('scripts')
+
+  expect(readJson('scripts/package.json')).not.toHaveProperty('type')
+})
+
+it.each(['main.ts', 'vite.config.js', 'wrangler.toml'])(
+  'writes nothing beside %s',
+  async (file) => {
+    project.write(`with-${file}/${file}`, 'Mine')
+
+    await expect(init(`with-${file}`)).rejects.toThrow(`already has ${file}`)
+    expect(filesIn(`with-${file}`)).toEqual([file])
+  },
+)
+
+it("adds Node only if the machine's is too old", async () => {
+  await Promise.all([init('old', 'v22.18.0'), init('recent', 'v22.19.0')])
+
+  expect(readJson('old/package.json').devDependencies).toHaveProperty('node')
+  expect(readJson('recent/package.json').devDependencies).not.toHaveProperty('node')
+})
+
+it("names an edge's Worker after the app around it", async () => {
+  await init('shop/edge --example edge')
+  expect(readJson('shop/edge/wrangler.json').name).toBe('shop-edge')
+})
+
+it('writes a README whose links lead to pages of the package', async () => {
+  await init('documented')
+  const links = project.read('documented/README.md').match(/(?<=\()node_modules[^)]+/g) ?? []
+
+  expect(links).toContain('node_modules/waypost/docs/README.md')
+  expect(links.filter((link) => !existsSync(join(project.folder, link)))).toEqual([])
+})
+
+it(
+  "resolves every example's dependencies, with one copy of Yjs and React",
+  INSTALLING,
+  async () => {
+    // The Vite apps differ in only a few packages, so npm resolves them together.
+    const combined = {}
+    for (const example of EXAMPLES) {
+      await init(`${example} --example ${example}`)
+      const { dependencies, devDependencies } = readJson(`${example}/package.json`)
+      const listed = { ...dependencies, ...devDependencies }
+
+      expect(
+        importedPackages(example).filter((name) => !(name in listed)),
+        example,
+      ).toEqual([])
+      if (example !== 'nextjs') {
+        Object.assign(combined, listed)
+      }
+    }
+    project.write('combined/package.json', JSON.stringify({ dependencies: combined }))
+
+    // npm chooses versions by the Node that it runs on, which here is the machine's own. It is on
+    // Node 20 that BlockNote's optional peers conflict unless the Next.js example lists `@y/y`.
+    for (const folder of ['combined', 'nextjs']) {
+      await project.run(`cd ${folder} && npm install --package-lock-only`)
+
+      const paths = Object.keys(readJson(`${folder}/package-lock.json`).packages)
+      for (const name of ['waypost', 'react', 'yjs', 'y-protocols']) {
+        const copies = paths.filter((path) => path.endsWith(`node_modules/${name}`))
+        expect(copies).toEqual([`node_modules/${name}`])
+      }
+    }
+  },
+)
