@@ -4,7 +4,6 @@
 import { extname } from 'node:path'
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
 import { EXAMPLES } from './examples.ts'
-import { Project } from './project.ts'
 import { CommandError, helpHint, say } from './terminal.ts'
 
 /**

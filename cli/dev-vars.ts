@@ -2,7 +2,15 @@
 // file too, and git ignores it. The secrets are generated once, so that passes survive a restart.
 
 import { randomBytes } from 'node:crypto'
-import { appendFileSync, chmodSync, existsSync, readdirSync, readFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { parseEnv } from 'node:util'
 import { CommandError, say } from './terminal.ts'
@@ -60,6 +68,15 @@ export function ignoreInGit(folder: string, names: readonly string[]): void {
   if (missing.length > 0) {
     appendFileSync(path, textToAppend(text, missing))
   }
+}
+
+/** Creates a folder for Waypost's other local files, which git ignores too. */
+export function ensureWorkFolder(name: 'releases' | 'serve'): string {
+  const path = join('.waypost', name)
+  mkdirSync(path, { recursive: true })
+  writeFileSync(join('.waypost', '.gitignore'), '*\n')
+
+  return path
 }
 
 function readIfExists(path: string): string {

@@ -25,7 +25,11 @@ export function findPackage(name: string, from: string): string | undefined {
   return parent && realpathSync(join(parent, name))
 }
 
-export function isAtLeast(version = '0', minimum = '0'): boolean {
+export function readVersion(folder: string): string {
+  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')).version
+}
+
+export function isAtLeast(version: string, minimum = '0'): boolean {
   return version.localeCompare(minimum, 'en', { numeric: true }) >= 0
 }
 

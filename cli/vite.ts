@@ -9,8 +9,7 @@ import type { Connect, Plugin, ViteBuilder } from 'vite'
 import { DASHBOARD_FOLDER } from '../protocol/core/edge/dashboard-assets.ts'
 import { prepareDevVars } from './dev-vars.ts'
 import { BUILT_ASSETS } from './local-edge/local-edge.ts'
-import { readPackageJson } from './project.ts'
-import { isAtLeast, testedVersion, WAYPOST_FOLDER } from './tools.ts'
+import { isAtLeast, readVersion, testedVersion, WAYPOST_FOLDER } from './tools.ts'
 import { addEdge } from './worker/add-edge.ts'
 import { addDashboardPages, prepareSite, RELEASE_FILE } from './worker/site.ts'
 import { checkVars, findBuiltConfig } from './worker/wrangler-config.ts'
@@ -105,7 +104,7 @@ function checkVersions(viteVersion: string | undefined): void {
 
   const folder = fileURLToPath(new URL('..', import.meta.resolve(CLOUDFLARE_PLUGIN)))
   const needed = testedVersion(CLOUDFLARE_PLUGIN)
-  if (!isAtLeast(readPackageJson(folder)?.version, needed)) {
+  if (!isAtLeast(readVersion(folder), needed)) {
     throw new Error(`waypost/vite needs ${CLOUDFLARE_PLUGIN} ${needed}. Update it and wrangler.`)
   }
 }

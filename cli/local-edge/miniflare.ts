@@ -6,8 +6,7 @@ import { json } from 'node:stream/consumers'
 import type { Miniflare, MiniflareOptions } from 'miniflare'
 import { STOP_SIGNALS } from '../stop-signal.ts'
 import { CommandError } from '../terminal.ts'
-import { readPackageJson } from '../project.ts'
-import { findPackage, isAtLeast, testedVersion, WAYPOST_FOLDER } from '../tools.ts'
+import { findPackage, isAtLeast, readVersion, testedVersion, WAYPOST_FOLDER } from '../tools.ts'
 
 /** The keys of a wrangler configuration that a local Worker needs. */
 export interface WorkerConfig {
@@ -93,7 +92,7 @@ function requireMiniflare(): typeof import('miniflare') {
   const needed = testedVersion('miniflare')
   const folder = [WAYPOST_FOLDER, findPackage('wrangler', '.') ?? '.']
     .flatMap((from) => findPackage('miniflare', from) ?? [])
-    .find((found) => isAtLeast(readPackageJson(found)?.version, needed))
+    .find((found) => isAtLeast(readVersion(found), needed))
 
   if (folder === undefined) {
     throw new CommandError(

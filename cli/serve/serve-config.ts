@@ -49,7 +49,7 @@ export function prepareWorker(configPath: string, inputs: WorkerInputs): ServeCo
   const { workFolder, overrides, proxy } = inputs
   const config = readWranglerConfig(configPath)
   const { main, assets, durable_objects, rules, secrets } = config
-  if (main === undefined || !durable_objects?.bindings.some(({ name }) => name === 'ROOMS')) {
+  if (main === undefined || !durable_objects?.bindings?.some(({ name }) => name === 'ROOMS')) {
     throw new CommandError(
       `${configPath} does not have the edge's bindings.`,
       'Run `vite build` first, with waypost() among its plugins.',
@@ -195,10 +195,7 @@ function ensureSecrets(
 }
 
 /** Throws if a setting is invalid, or if the edge would be open to everyone by accident. */
-export async function checkSettings(
-  vars: WorkerVars,
-  settingsFile: string,
-): Promise<void> {
+export async function checkSettings(vars: WorkerVars, settingsFile: string): Promise<void> {
   const where = `in ${settingsFile} or in the environment`
 
   const { selfHostingProblems } = await importSettingChecks()

@@ -23,12 +23,17 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
+import { ensureWorkFolder } from '../dev-vars.ts'
 import { warnOfOpenEdge } from '../open-edge.ts'
-import { ensureWorkFolder, readPackageJson } from '../project.ts'
 import { stopSignal } from '../stop-signal.ts'
 import { CommandError, say } from '../terminal.ts'
-import { testedVersion } from '../tools.ts'
-import { findBuiltConfig, findOwnConfig, findWrangler, importSettingChecks } from '../worker/wrangler-config.ts'
+import { readVersion, testedVersion } from '../tools.ts'
+import {
+  findBuiltConfig,
+  findOwnConfig,
+  findWrangler,
+  importSettingChecks,
+} from '../worker/wrangler-config.ts'
 import { sweepEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
 import { checkSettings, prepareOverrides, prepareWorker, type ServeConfig } from './serve-config.ts'
@@ -195,11 +200,7 @@ async function checkAddresses(listen: string, proxy: string): Promise<void> {
   }
 }
 
-function printAddresses(
-  origin: string,
-  data: DataFolder,
-  cluster: string | undefined,
-): void {
+function printAddresses(origin: string, data: DataFolder, cluster: string | undefined): void {
   const lines = [
     `your app  ${origin}/`,
     `edge      ${origin}/edge/`,
@@ -227,7 +228,7 @@ function printWarnings(config: ServeConfig): void {
  */
 function pinnedWrangler(): string {
   const folder = findWrangler()
-  const installed = readPackageJson(folder)?.version
+  const installed = readVersion(folder)
   const tested = testedVersion('wrangler')
   if (installed !== tested) {
     throw new CommandError(

@@ -76,12 +76,6 @@ export type RefusalStyle =
   | 'status'
 
 /** What `refuseUpgrade` did. Its response alone looks like that of a successful upgrade. */
-interface RefusedUpgrade {
-  readonly code: RefusalCode
-  /** Our end of the socket. A self-hosted edge checks whether the client answers its close. */
-  readonly server: WebSocket
-}
-
 const refusedUpgrades = new WeakMap<Response, RefusalCode>()
 
 const styles = new WeakMap<Request, RefusalStyle>()
@@ -194,6 +188,7 @@ export const getRefusedUpgradeCode = (response: Response) => refusedUpgrades.get
 /** `waypost serve` has its own copy of this module, and sees only a copy of the response. */
 const REFUSED_SOCKET = Symbol.for('waypost.refusedSocket')
 
+/** Returns our end of the socket, to check whether the client answers its close. */
 export function getRefusedSocket({ webSocket }: Response): WebSocket | undefined {
   return webSocket ? Reflect.get(webSocket, REFUSED_SOCKET) : undefined
 }
