@@ -138,7 +138,7 @@ function addFlags(app: WorkerConfig, edgeFlags: readonly string[]): string[] {
  * omits would then get the fallback page, including the application's own API.
  */
 function addRoutes({ assets }: WorkerConfig, edgePath: string) {
-  const appRules = assets?.run_worker_first
+  const appRules = assets?.run_worker_first ?? false
   if (!Array.isArray(appRules)) {
     return appRules
   }
