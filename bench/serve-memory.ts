@@ -1,8 +1,7 @@
 // Counts the sockets that `waypost serve` holds in a gigabyte. It fills rooms until the command and
 // its workerd are that large together, and keeps every room awake with an occasional broadcast.
 
-import { readFileSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
+import { readFileSync } from 'node:fs'
 import { encode } from '../protocol/core/wire/frames.ts'
 import { buildEdge } from '../scripts/build-edge.ts'
 import { ExampleApp } from '../test/examples/example-app.ts'
@@ -34,9 +33,7 @@ export const serveMemory: Benchmark = {
     await buildEdge()
 
     await using stack = new AsyncDisposableStack()
-    const app = stack.adopt(new ExampleApp('chat'), (each) => each.remove())
-    // Without a page, `serve` has nothing to build.
-    rmSync(join(app.folder, 'index.html'))
+    const app = stack.adopt(new ExampleApp('edge'), (each) => each.remove())
     const edge = stack.use(await ServedEdge.start({ folder: app.folder, env: SETTINGS }))
 
     const workerdPid = Number(readFileSync(`/proc/${edge.pid}/task/${edge.pid}/children`, 'utf8'))

@@ -2,13 +2,11 @@
 
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { ensureDevVars } from './dev-vars.ts'
+import { edgeConfig } from './local-edge/local-edge.ts'
+import { WAYPOST_FOLDER } from './tools.ts'
 
-/** The built file is one folder deeper than its source. */
-const PATH = import.meta.url.endsWith('.ts') ? '..' : '../..'
-const PACKAGE_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
-const EXAMPLES_FOLDER = join(PACKAGE_FOLDER, 'examples')
+const EXAMPLES_FOLDER = join(WAYPOST_FOLDER, 'examples')
 
 export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
   .filter((entry) => entry.isDirectory() && !['shared', 'node_modules'].includes(entry.name))
@@ -34,8 +32,6 @@ const SECRETS: Readonly<Record<string, readonly string[]>> = {
   workspace: ['TOKEN_SECRET', 'IDENTITY_SECRET', 'SESSION_SECRET'],
 }
 
-const readJson = (path: string) => JSON.parse(readFileSync(join(PACKAGE_FOLDER, path), 'utf8'))
-
 /**
  * Returns the text of each file of a standalone app: the example's own files, and beside them those
  * that it uses from examples/shared.
@@ -43,8 +39,8 @@ const readJson = (path: string) => JSON.parse(readFileSync(join(PACKAGE_FOLDER, 
 export function exampleFiles(example: string, workerName = example): Map<string, string> {
   const ownFiles = readFolder(example)
   if (example === 'edge') {
-    // It does not end in .jsonc, because wrangler would prefer the wrangler.json of a parent folder.
-    const config = { name: workerName, main: 'worker.ts', ...readJson('dist/edge/wrangler.json') }
+    // If it ended in .jsonc, wrangler would prefer the wrangler.json of a parent folder.
+    const config = { name: workerName, main: 'worker.ts', ...edgeConfig() }
     ownFiles.set('wrangler.json', `${JSON.stringify(config, null, 2)}\n`)
   }
 
@@ -102,11 +98,4 @@ export function importedPackages(example: string): string[] {
   const names = new Set([...imports].map(([, name = '']) => name))
 
   return [...names].filter((name) => name !== 'waypost')
-}
-
-/** Returns the version of the given package that Waypost's own tests use. */
-export function testedVersion(name: string): string | undefined {
-  // Packages that only the examples use, such as their editor, are listed in their own manifest.
-  const versionIn = (manifest: string) => readJson(manifest).devDependencies[name]
-  return versionIn('package.json') ?? versionIn('examples/package.json')
 }

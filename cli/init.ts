@@ -2,29 +2,14 @@
 // no existing file is replaced, and no field of package.json is changed. It also runs on Node 20.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync } from 'node:fs'
 import { basename, delimiter, dirname, join, relative, resolve, sep } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { VERSION } from '../protocol/core/base/version.ts'
 import { ignoreInGit } from './dev-vars.ts'
-import {
-  EXAMPLES,
-  exampleFiles,
-  importedPackages,
-  testedVersion,
-  writeExample,
-} from './examples.ts'
+import { EXAMPLES, exampleFiles, importedPackages, writeExample } from './examples.ts'
+import { type PackageJson, readPackageJson } from './project.ts'
 import { CommandError, say } from './terminal.ts'
-
-interface Manifest {
-  readonly name?: string
-  readonly type?: string
-  readonly packageManager?: string
-  readonly scripts?: Readonly<Record<string, string>>
-  readonly dependencies?: Readonly<Record<string, string>>
-  readonly devDependencies?: Readonly<Record<string, string>>
-  readonly allowScripts?: Readonly<Record<string, boolean>>
-}
+import { isAtLeast, NODE_VERSION_MIN, testedVersion, WAYPOST_FOLDER } from './tools.ts'
 
 /** Everything that is to be written into one folder. */
 interface App {
@@ -118,7 +103,7 @@ export function init(path: string, example: string): void {
 function planApp(folder: string, example: string, manager: string): App {
   const name = workerName(folder)
   const files = exampleFiles(example, name)
-  const template: Manifest = {
+  const template: PackageJson = {
     scripts: VITE_SCRIPTS,
     ...JSON.parse(files.get('package.json') ?? '{}'),
   }
@@ -145,7 +130,7 @@ function planApp(folder: string, example: string, manager: string): App {
   }
 
   // Even adding a `type` would change how Node loads the scripts that a project already has.
-  const existing = readManifest(folder)
+  const existing = readPackageJson(folder)
   const hasNoCode = present.every((file) =>
     /^\.git|^node_modules$|\.(json|lock|md|tgz|yaml)$/.test(file),
   )
@@ -190,7 +175,7 @@ function planApp(folder: string, example: string, manager: string): App {
  * Returns the folder's dependencies together with those that it lacks. We pin the tested versions,
  * because npm would choose older ones when it runs on an old Node.
  */
-function addDependencies(folder: string, example: string, template: Manifest) {
+function addDependencies(folder: string, example: string, template: PackageJson) {
   const files = exampleFiles(example)
   const imported = importedPackages(example)
   const usesReact = imported.includes('react')
@@ -210,9 +195,9 @@ function addDependencies(folder: string, example: string, template: Manifest) {
     'waypost',
   ]
 
-  const { dependencies, devDependencies } = readManifest(folder) ?? {}
+  const { dependencies, devDependencies } = readPackageJson(folder) ?? {}
   const installed = { ...dependencies, ...devDependencies }
-  const versions: Manifest['dependencies'] = {
+  const versions: PackageJson['dependencies'] = {
     ...template.dependencies,
     waypost: ownSpecifier(folder),
   }
@@ -227,19 +212,16 @@ function addDependencies(folder: string, example: string, template: Manifest) {
   }
 }
 
-/** wrangler needs Node 22.19 or newer. */
 function hasRecentNode(): boolean {
   const env = { ...process.env, PATH: MACHINE_PATH }
   const { stdout } = spawnSync('node', ['--version'], { env, encoding: 'utf8' })
-  const [major = 0, minor = 0] = stdout?.match(/\d+/g)?.map(Number) ?? []
-
-  return major > 22 || (major === 22 && minor >= 19)
+  return isAtLeast(stdout?.trim().replace(/^v/, ''), NODE_VERSION_MIN)
 }
 
 /** Returns the tarball that this package was installed from, or else its version. */
 function ownSpecifier(folder: string): string {
-  for (const project of withParents(dirname(fileURLToPath(import.meta.url)))) {
-    const { dependencies, devDependencies } = readManifest(project) ?? {}
+  for (const project of withParents(WAYPOST_FOLDER)) {
+    const { dependencies, devDependencies } = readPackageJson(project) ?? {}
     const specifier = dependencies?.waypost ?? devDependencies?.waypost
     if (specifier?.startsWith('file:')) {
       const tarball = resolve(project, specifier.slice('file:'.length))
@@ -252,7 +234,7 @@ function ownSpecifier(folder: string): string {
 
 /** There is no fixed default, because two Workers with the same name would replace each other. */
 function workerName(folder: string): string {
-  const name = (readManifest(folder)?.name ?? basename(folder)).replace(/^@.*\//, '')
+  const name = (readPackageJson(folder)?.name ?? basename(folder)).replace(/^@.*\//, '')
   if (name === 'edge') {
     return `${workerName(dirname(folder))}-edge`
   }
@@ -271,7 +253,7 @@ function workerName(folder: string): string {
 /** Returns the package manager of the nearest project, or else the one that runs this command. */
 function findPackageManager(folder: string): string {
   const clues = withParents(folder).flatMap((project) => [
-    readManifest(project)?.packageManager,
+    readPackageJson(project)?.packageManager,
     Object.entries(LOCKFILES).find(([file]) => existsSync(join(project, file)))?.[1],
   ])
   const clue = clues.find(Boolean) ?? process.env.npm_config_user_agent
@@ -300,11 +282,6 @@ function install(apps: readonly App[], manager: string): void {
       )
     }
   }
-}
-
-function readManifest(folder: string): Manifest | undefined {
-  const path = join(folder, 'package.json')
-  return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
 }
 
 function withParents(folder: string): string[] {

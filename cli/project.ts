@@ -10,6 +10,7 @@ export interface PackageJson {
   readonly name?: string
   readonly version?: string
   readonly type?: string
+  readonly packageManager?: string
   readonly scripts?: Readonly<Record<string, string>>
   readonly dependencies?: Readonly<Record<string, string>>
   readonly devDependencies?: Readonly<Record<string, string>>

@@ -27,7 +27,8 @@ const BACKEND_CLIENT = 'client/features/server/member/backend-client.ts'
 const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
 export const rootConfig = unstable_readConfig({ config: join(root, 'wrangler.toml') })
-const BINDINGS: readonly { name: string; class_name: string }[] = rootConfig.durable_objects.bindings
+const BINDINGS: readonly { name: string; class_name: string }[] =
+  rootConfig.durable_objects.bindings
 
 /**
  * The classes that each optional feature needs. The compatibility servers all need the same one.
@@ -77,7 +78,9 @@ import { EdgeObject } from './durable-objects/core/edge-object.ts'
 EdgeObject.features.push(...Object.values(objectFeatures))`
 
 const featureSource = (name: string) => `${objectsSource(name)}
-${classesOf(name).map((className) => enableSource(name, className)).join('')}
+${classesOf(name)
+  .map((className) => enableSource(name, className))
+  .join('')}
 import * as features from 'part:${name}:${WORKER_FEATURES}'
 import { exportedFeatures } from './workers/core/enabled.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`

@@ -4,9 +4,9 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createRequire } from 'node:module'
 import { json } from 'node:stream/consumers'
 import type { Miniflare, MiniflareOptions } from 'miniflare'
+import { readPackageJson } from '../project.ts'
 import { STOP_SIGNALS } from '../stop-signal.ts'
 import { CommandError } from '../terminal.ts'
-import { readPackageJson } from '../project.ts'
 import { findPackage, isAtLeast, testedVersion, WAYPOST_FOLDER } from '../tools.ts'
 
 /** The keys of a wrangler configuration that a local Worker needs. */

@@ -195,10 +195,7 @@ function ensureSecrets(
 }
 
 /** Throws if a setting is invalid, or if the edge would be open to everyone by accident. */
-export async function checkSettings(
-  vars: WorkerVars,
-  settingsFile: string,
-): Promise<void> {
+export async function checkSettings(vars: WorkerVars, settingsFile: string): Promise<void> {
   const where = `in ${settingsFile} or in the environment`
 
   const { selfHostingProblems } = await importSettingChecks()

@@ -28,7 +28,12 @@ import { ensureWorkFolder, readPackageJson } from '../project.ts'
 import { stopSignal } from '../stop-signal.ts'
 import { CommandError, say } from '../terminal.ts'
 import { testedVersion } from '../tools.ts'
-import { findBuiltConfig, findOwnConfig, findWrangler, importSettingChecks } from '../worker/wrangler-config.ts'
+import {
+  findBuiltConfig,
+  findOwnConfig,
+  findWrangler,
+  importSettingChecks,
+} from '../worker/wrangler-config.ts'
 import { sweepEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
 import { checkSettings, prepareOverrides, prepareWorker, type ServeConfig } from './serve-config.ts'
@@ -195,11 +200,7 @@ async function checkAddresses(listen: string, proxy: string): Promise<void> {
   }
 }
 
-function printAddresses(
-  origin: string,
-  data: DataFolder,
-  cluster: string | undefined,
-): void {
+function printAddresses(origin: string, data: DataFolder, cluster: string | undefined): void {
   const lines = [
     `your app  ${origin}/`,
     `edge      ${origin}/edge/`,

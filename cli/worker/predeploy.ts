@@ -32,7 +32,10 @@ export async function predeploy(configPath = findOwnConfig()): Promise<void> {
 
   // Vite's output has only the environment that was selected. Otherwise, it could be any of them.
   const config = readWranglerConfig(configPath)
-  const environments = [[config.targetEnvironment, config] as const, ...Object.entries(config.env ?? {})]
+  const environments = [
+    [config.targetEnvironment, config] as const,
+    ...Object.entries(config.env ?? {}),
+  ]
   for (const [name, environment] of environments) {
     await checkVars(environment.vars)
     await checkSecrets(environment, config.userConfigPath ?? configPath, name)
@@ -64,7 +67,11 @@ async function checkSecrets(
     // Once there is a list, wrangler ignores the local secrets that it omits.
     const { SETTINGS } = await importSettingChecks()
     const isSecret = (name: string) => !(name in SETTINGS) || SETTINGS[name].isSecret
-    const required = new Set([...(secrets?.required ?? []), localAuth, ...onlyLocal.filter(isSecret)])
+    const required = new Set([
+      ...(secrets?.required ?? []),
+      localAuth,
+      ...onlyLocal.filter(isSecret),
+    ])
     const place = environment ? `the environment "${environment}" in ${configPath}` : configPath
 
     throw new CommandError(

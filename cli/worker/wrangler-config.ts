@@ -25,7 +25,9 @@ export async function checkVars(vars: object = {}): Promise<void> {
   const { invalidSettings } = await importSettingChecks()
   const problems: readonly string[] = invalidSettings(vars)
   if (problems.length > 0) {
-    throw new CommandError(`Correct the vars in your wrangler configuration:\n${problems.join('\n')}`)
+    throw new CommandError(
+      `Correct the vars in your wrangler configuration:\n${problems.join('\n')}`,
+    )
   }
 }
 

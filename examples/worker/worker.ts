@@ -1,4 +1,5 @@
-// A Worker with routes of its own beside the edge. wrangler.jsonc declares their paths and bindings.
+// A Worker with routes of its own beside the edge. A request is served from a matching file if
+// there is one, and otherwise by this app. wrangler.jsonc declares the bindings.
 import { type Context, Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { html } from 'hono/html'

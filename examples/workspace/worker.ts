@@ -3,8 +3,8 @@
 //
 // DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace it before you deploy.
 //
-// `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with
-// `npx wrangler secret put NAME`.
+// `npx waypost init` puts the three secrets into .dev.vars. Before the first deploy, run
+// `npx waypost secrets` and `npx wrangler secret put SESSION_SECRET`.
 import { type Context, Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { getSignedCookie, setSignedCookie } from 'hono/cookie'

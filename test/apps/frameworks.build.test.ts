@@ -49,10 +49,11 @@ it('adds an edge to a SvelteKit app with pnpm, and publishes none of it', INSTAL
   )
 
   // SvelteKit writes this secret into the server's bundle.
+  app.write('src/env.js', 'export const variables = { PLANTED: { static: true } }')
   app.write('.env', `PLANTED=${SECRET}\n`)
   app.write(
     'src/routes/api/planted/+server.js',
-    `import { PLANTED } from '$env/static/private'
+    `import { PLANTED } from '$app/env/private'
     export const GET = () => new Response('${SERVER_CODE} ' + PLANTED)`,
   )
 
@@ -88,5 +89,10 @@ it('creates the Next.js example, and publishes only its edge', INSTALLING, async
   await notesOf(ada).pressSequentially('Hello from Ada')
   await notesOf(bob).getByText('Hello from Ada').waitFor()
   await expectOwnRoute(url)
+
+  // The local edge requires logins, so the deploy is refused until its secrets are listed.
+  const refusal = await app.run('cd edge && npm run deploy -- --dry-run').catch(String)
+  const [secrets] = /"secrets": .*TOKEN_SECRET.*\}/.exec(refusal) ?? expect.fail(refusal)
+  app.replace('edge/wrangler.json', '{', `{ ${secrets},`)
   await app.expectSafeDeploy('npm run deploy --', 'edge')
 })

@@ -3,6 +3,7 @@
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, inject, it } from 'vitest'
+import { edgeConfig } from '../../cli/local-edge/local-edge.ts'
 import { TestBrowser } from '../support/pages/browser.ts'
 import {
   expectGreetings,
@@ -52,8 +53,8 @@ it("turns an empty folder into a chat with the README's commands", INSTALLING, a
   await app.expectSafeDeploy('npm run deploy --')
 })
 
-/** These five lines are all that docs/guides/own-worker.md asks of an existing app. */
-function addEdge(app: UserProject): void {
+/** These seven lines are all that docs/guides/own-worker.md asks of an existing app. */
+async function addEdge(app: UserProject): Promise<void> {
   const addAfter = (line: string, added: string) =>
     app.replace('worker.js', line, `${line}\n${added}`)
 
@@ -69,6 +70,12 @@ function addEdge(app: UserProject): void {
     'app.use(secureHeaders())',
     "app.mount('/edge', edge().fetch, { replaceRequest: false })",
   )
+  app.replace('wrangler.jsonc', '2025-10-08', edgeConfig().compatibility_date)
+
+  // The plugin's error has the line that an app with `migrations` must add.
+  const refusal = await app.run('pnpm exec vite build').catch(String)
+  const [migration] = /\{ ?"tag".*\}/.exec(refusal) ?? expect.fail(refusal)
+  app.replace('wrangler.jsonc', '["Counter"] }', `["Counter"] }, ${migration}`)
 }
 
 it('adds the edge to a hono app with pnpm, and keeps its own routes', INSTALLING, async () => {
@@ -79,18 +86,17 @@ it('adds the edge to a hono app with pnpm, and keeps its own routes', INSTALLING
   await app.usePnpm()
   await app.run(`pnpm add "${inject('packed').tarball}"`)
 
-  addEdge(app)
+  await addEdge(app)
   app.write('main.js', `import { createClient } from 'waypost'\n${greetingCode('/edge')}`)
   app.write('index.html', '<script type="module" src="/main.js"></script>')
-  expect(await app.expectSafeDeploy('pnpm run deploy')).toContain('env.COUNTER')
 
-  for (const [index, script] of ['dev', 'preview'].entries()) {
+  async function expectWorkingApp(script: string, visits: number): Promise<void> {
     const { url, stop } = await app.start(`pnpm run ${script}`)
     await expectGreetings(browser, `${url}/any/page`)
     await expectOwnRoute(url)
 
     const count = await fetch(`${url}/api/count`)
-    expect(await count.json()).toBe(index + 1)
+    expect(await count.json()).toBe(visits)
     expect(count.headers.get('X-Frame-Options')).toBe('SAMEORIGIN')
 
     // The app's fallback page must not take the place of the dashboard.
@@ -100,4 +106,8 @@ it('adds the edge to a hono app with pnpm, and keeps its own routes', INSTALLING
     await browser.closePages()
     await stop()
   }
+
+  await expectWorkingApp('dev', 1)
+  expect(await app.expectSafeDeploy('pnpm run deploy')).toContain('env.COUNTER')
+  await expectWorkingApp('preview', 2)
 })

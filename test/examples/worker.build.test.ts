@@ -37,7 +37,7 @@ const shows = (page: Page, text: string) => page.getByText(text).waitFor()
 /** The development server and a deployment must route requests in the same way. */
 async function expectRoutes(): Promise<void> {
   expect(await (await ask('/hello/Ada', PAGE_LOAD)).text()).toContain('<h1>Hello, Ada</h1>')
-  expect(await (await ask('/rooms/7', PAGE_LOAD)).text()).toContain('<title>Worker</title>')
+  expect(await (await ask('/', PAGE_LOAD)).text()).toContain('<title>Worker</title>')
   expect((await ask('/edge/health')).status).toBe(200)
   expect((await ask('/assets/missing-Ab3dEf9h.js')).status).toBe(404)
   expect((await ask('/api/missing', PAGE_LOAD)).status).toBe(404)

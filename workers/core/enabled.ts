@@ -22,10 +22,11 @@ export const exportLine = (name: string) => `export * from 'waypost/edge/${name}
  * Cloudflare creates a class only if the configuration declares it. If a feature's class
  * is not declared, this returns instructions for adding it.
  */
-export function missingBindingAdvice(env: object, features: readonly EdgeFeature[]): string | undefined {
-  const objects = features.flatMap((feature) =>
-    Object.entries(feature.objects ?? {}),
-  )
+export function missingBindingAdvice(
+  env: object,
+  features: readonly EdgeFeature[],
+): string | undefined {
+  const objects = features.flatMap((feature) => Object.entries(feature.objects ?? {}))
 
   const missing = objects.find(([binding]) => !(binding in env))
   if (missing === undefined) {

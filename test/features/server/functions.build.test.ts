@@ -1,6 +1,6 @@
 // Tests the packaged `waypost/server` in an application's Worker, under each command that runs it.
 
-import { readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { SERVER_USER_ID } from '../../../client/index.ts'
@@ -74,13 +74,13 @@ it('works under `waypost serve`', async () => {
 })
 
 it("a deploy keeps the backend's client out of the script that every isolate compiles", async () => {
-  await app.run('waypost', 'deploy', 'site', '--dry-run')
   const output = join(app.folder, 'upload')
-  const config = '.waypost/deploy/wrangler.json'
-  await app.run('wrangler', 'deploy', '--dry-run', '--config', config, '--outdir', output)
+  await app.run('wrangler', 'deploy', '--dry-run', '--outdir', output)
 
   const read = (name: string) => readFileSync(join(output, name), 'utf8')
-  expect(read('worker.js').includes('import("./backend-client.js")')).toBe(true)
-  expect(read('worker.js').includes('RTCPeerConnection')).toBe(false)
-  expect(read('backend-client.js').includes('RTCPeerConnection')).toBe(true)
+  const clients = globSync('**/*.js', { cwd: output }).filter((name) =>
+    read(name).includes('RTCPeerConnection'),
+  )
+  expect(clients).toEqual([expect.stringContaining('backend-client')])
+  expect(/import\(.[\w./]*backend-client/.test(read('index.js'))).toBe(true)
 })

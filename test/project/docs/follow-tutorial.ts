@@ -176,6 +176,9 @@ export async function followTutorial(): Promise<void> {
     })
 
     run('npx tsc && npx tsc -p tsconfig.worker.json', app)
+
+    const config = readFileSync(join(app, 'wrangler.jsonc'), 'utf8')
+    write('wrangler.jsonc', config.replace('{', `{${blocks(8, 'text')[0]}`))
     run(blocks(8, 'sh')[0], app)
   } finally {
     await browser.close()

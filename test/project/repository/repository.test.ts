@@ -4,6 +4,7 @@
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { VITE_SCRIPTS } from '../../../cli/init.ts'
 import { root } from '../../../scripts/paths.ts'
 import {
   exists,
@@ -168,11 +169,8 @@ describe('the documents', () => {
     [...text.matchAll(/\bnpm run (?:--?[\w-]+ )*([\w:][\w:-]*)/g)].map((match) => match[1] ?? '')
 
   it.each(documents)('%s names only npm scripts that exist', (path) => {
-    const isAboutNextjs = /nextjs/.test(path + read(path))
-    const { scripts = {} } = isAboutNextjs ? readJson('examples/nextjs/package.json') : {}
-
     for (const name of commands(read(path))) {
-      expect(Object.keys({ ...manifest.scripts, ...scripts }), path).toContain(name)
+      expect(Object.keys({ ...manifest.scripts, ...VITE_SCRIPTS }), path).toContain(name)
     }
   })
 
