@@ -2,14 +2,23 @@
 // no existing file is replaced, and no field of package.json is changed. It also runs on Node 20.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, delimiter, dirname, join, relative, resolve, sep } from 'node:path'
 import { VERSION } from '../protocol/core/base/version.ts'
 import { ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, exampleFiles, importedPackages, writeExample } from './examples.ts'
-import { type PackageJson, readPackageJson } from './project.ts'
 import { CommandError, say } from './terminal.ts'
 import { isAtLeast, NODE_VERSION_MIN, testedVersion, WAYPOST_FOLDER } from './tools.ts'
+
+interface PackageJson {
+  readonly name?: string
+  readonly type?: string
+  readonly packageManager?: string
+  readonly scripts?: Readonly<Record<string, string>>
+  readonly dependencies?: Readonly<Record<string, string>>
+  readonly devDependencies?: Readonly<Record<string, string>>
+  readonly allowScripts?: Readonly<Record<string, boolean>>
+}
 
 /** Everything that is to be written into one folder. */
 interface App {
@@ -215,7 +224,7 @@ function addDependencies(folder: string, example: string, template: PackageJson)
 function hasRecentNode(): boolean {
   const env = { ...process.env, PATH: MACHINE_PATH }
   const { stdout } = spawnSync('node', ['--version'], { env, encoding: 'utf8' })
-  return isAtLeast(stdout?.trim().replace(/^v/, ''), NODE_VERSION_MIN)
+  return isAtLeast(stdout?.trim().replace(/^v/, '') ?? '0', NODE_VERSION_MIN)
 }
 
 /** Returns the tarball that this package was installed from, or else its version. */
@@ -282,6 +291,11 @@ function install(apps: readonly App[], manager: string): void {
       )
     }
   }
+}
+
+function readPackageJson(folder: string): PackageJson | undefined {
+  const path = join(folder, 'package.json')
+  return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
 }
 
 function withParents(folder: string): string[] {

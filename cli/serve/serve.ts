@@ -23,11 +23,11 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
+import { ensureWorkFolder } from '../dev-vars.ts'
 import { warnOfOpenEdge } from '../open-edge.ts'
-import { ensureWorkFolder, readPackageJson } from '../project.ts'
 import { stopSignal } from '../stop-signal.ts'
 import { CommandError, say } from '../terminal.ts'
-import { testedVersion } from '../tools.ts'
+import { readVersion, testedVersion } from '../tools.ts'
 import {
   findBuiltConfig,
   findOwnConfig,
@@ -228,7 +228,7 @@ function printWarnings(config: ServeConfig): void {
  */
 function pinnedWrangler(): string {
   const folder = findWrangler()
-  const installed = readPackageJson(folder)?.version
+  const installed = readVersion(folder)
   const tested = testedVersion('wrangler')
   if (installed !== tested) {
     throw new CommandError(

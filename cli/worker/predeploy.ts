@@ -5,9 +5,8 @@
 // leave it to `secrets.required` to stop a deploy whose secrets are missing.
 
 import { dirname, resolve } from 'node:path'
-import { isDevDefault, prepareDevVars } from '../dev-vars.ts'
+import { ensureWorkFolder, isDevDefault, prepareDevVars } from '../dev-vars.ts'
 import { findAuthSetting, productionSettings, warnOfOpenEdge } from '../open-edge.ts'
-import { ensureWorkFolder } from '../project.ts'
 import { CommandError, say } from '../terminal.ts'
 import { addEarlierReleases, readRelease } from './site.ts'
 import {
