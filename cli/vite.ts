@@ -1,5 +1,6 @@
-// The entry point `waypost/vite`. It is Cloudflare's Vite plugin, and adds what the edge needs to
-// the Worker's configuration (worker/add-edge.ts) and to the built site (worker/site.ts).
+// Runs and builds your Worker with the edge. It takes the place of Cloudflare's Vite plugin.
+//
+// worker/add-edge.ts extends the Worker's configuration, and worker/site.ts the built site.
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative, resolve, sep } from 'node:path'
@@ -31,6 +32,8 @@ const KEEP_CLASS_NAMES = { keepNames: { class: true, function: false } }
  * wrangler configuration has, and throws if the two conflict.
  *
  * @example
+ * import { waypost } from 'waypost/vite'
+ *
  * export default { plugins: [waypost()] }
  */
 export function waypost(options: WaypostOptions & PluginConfig = {}): Plugin[] {
@@ -170,10 +173,10 @@ function finishBuild(builder: ViteBuilder, assets: WorkerConfig['assets'], edgeP
     )
   }
 
-  const hashedFiles = prepareSite(site, edgePath)
+  const hasFallbackPage = (assets?.not_found_handling ?? 'none') !== 'none'
+  const hashedFiles = prepareSite(site, edgePath, { hasFallbackPage })
   writeFileSync(join(workerFolder, RELEASE_FILE), JSON.stringify(hashedFiles))
 
-  const hasFallbackPage = (assets?.not_found_handling ?? 'none') !== 'none'
   if (hasFallbackPage && !assets?.run_worker_first) {
     addDashboardPages(site, edgePath)
   }

@@ -1,6 +1,5 @@
 // Starts an edge in Miniflare, inside the simulated platform of workers/core/testing/platform.ts,
-// and behind the gateway that assigns IP addresses to clients. `waypost/test` and
-// `waypost dev --cloud` use it.
+// and behind the gateway that assigns IP addresses to clients. `waypost/test` uses it.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import {

@@ -35,10 +35,17 @@ const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
 
 /** Adds our files to the built site, and returns the site's hashed files. */
-export function prepareSite(site: string, edgePath: string): string[] {
+export function prepareSite(
+  site: string,
+  edgePath: string,
+  { hasFallbackPage = false } = {},
+): string[] {
   mkdirSync(site, { recursive: true })
   const files = listFiles(site)
-  writeHeaders(site, files)
+
+  // A folder's rule would also cache the fallback page for a year, in a missing file's place.
+  const folderRules = hashedFolders(files).map((folder) => `${folder}*`)
+  writeHeaders(site, files, hasFallbackPage ? hashedFiles(files) : folderRules)
 
   if (files.includes('/index.html') && !files.includes('/sw.js')) {
     writeServiceWorker(site, files, edgePath)
@@ -75,7 +82,7 @@ function readIfExists(site: string, file: string): string {
 }
 
 /** Writes Cloudflare's `_headers` file: a year of caching for hashed files, and preload links. */
-function writeHeaders(site: string, files: readonly string[]): void {
+function writeHeaders(site: string, files: readonly string[], immutable: readonly string[]): void {
   // Not every page can have a rule, so those with the shortest paths come first.
   const pages = files
     .filter((file) => file.endsWith('.html'))
@@ -88,7 +95,7 @@ function writeHeaders(site: string, files: readonly string[]): void {
   }
 
   const appRules = readIfExists(site, '/_headers')
-  writeFileSync(join(site, '_headers'), headersFile(appRules, hashedFolders(files), preloads))
+  writeFileSync(join(site, '_headers'), headersFile(appRules, immutable, preloads))
 }
 
 /** Writes sw.js with a version that changes whenever one of its cached files does. */
@@ -171,14 +178,14 @@ function toPreload(tag: string, page: string): Preload | undefined {
  */
 function headersFile(
   appRules: string,
-  folders: readonly string[],
+  immutable: readonly string[],
   preloads: ReadonlyMap<string, readonly Preload[]>,
 ): string {
   const appSetsHeader = (name: string) => new RegExp(`^\\s*${name}\\s*:`, 'im').test(appRules)
   const rules: string[] = []
 
   if (!appSetsHeader('Cache-Control')) {
-    rules.push(...folders.map((folder) => `${encodeURI(folder)}*\n  ${IMMUTABLE}\n`))
+    rules.push(...immutable.map((path) => `${encodeURI(path)}\n  ${IMMUTABLE}\n`))
   }
 
   if (!appSetsHeader('Link')) {

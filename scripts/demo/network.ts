@@ -81,7 +81,7 @@ export class Network {
   }
 
   /**
-   * Starts the edge in the same way as `npx waypost dev`. After a restart, it has the same secrets
+   * Starts the package's edge in Miniflare. After a restart, it has the same secrets
    * and stored data.
    */
   async startEdge(): Promise<void> {

@@ -4,13 +4,11 @@ import { mapLinks } from '../docs/markdown.ts'
 import { formatMarkdown } from '../format-markdown.ts'
 import { SETTINGS } from '../wrangler-vars.ts'
 
-const SETTINGS_INTRO = `Settings go under \`[vars]\` in \`wrangler.toml\`. If one is invalid or misspelt, the commands that run or deploy the edge stop and name it. An edge
+const SETTINGS_INTRO = `Settings go under \`vars\` in your wrangler configuration. If one is invalid or misspelt, Vite and \`wrangler deploy\` stop and name it. An edge
 that is running with an invalid value answers every request with \`misconfigured\`.
 
-\`\`\`toml
-[vars]
-FEATURES = "agreement"
-ORIGINS = "https://my-app.example"
+\`\`\`json
+{ "vars": { "ORIGINS": "https://my-app.example" } }
 \`\`\`
 
 Cloudflare limits each setting and secret to 5 KB. That is about 135 UUIDs in \`TOKENS_REVOKED\`, or 250 IPv4 ranges in \`ADDRESSES\`. For longer
@@ -18,7 +16,7 @@ lists, use an [\`authorize\` hook](../guides/access.md) or Cloudflare's firewall
 
 Most apps set only a few of them. Limits that are not listed here are fixed, and each guide names those of its feature.`
 
-const SECRETS_INTRO = `Secrets must not appear in \`wrangler.toml\`. Set each one with \`npx wrangler secret put NAME\`. [Operations](../operations.md#secrets) explains how to
+const SECRETS_INTRO = `Secrets must not appear in that file. Set each one with \`npx wrangler secret put NAME\`. [Operations](../operations.md#secrets) explains how to
 generate and rotate them.`
 
 const DESIGNS_INTRO = `These settings exist because [the original designs](../original-designs.md) make them configurable. Their defaults suit most apps. The tokens

@@ -102,12 +102,17 @@ export class ExampleApp {
     ).stdout
   }
 
+  runWith(variables: object, ...args: string[]) {
+    return this.runToolWith(variables, 'waypost', ...args)
+  }
+
   /**
-   * Runs a `waypost` command with only these environment variables. Resolves to its complete
+   * Runs a command with only these environment variables. Resolves to its complete
    * output, even if it fails.
    */
-  runWith(
+  runToolWith(
     variables: object,
+    tool: Tool,
     ...args: string[]
   ): Promise<{ readonly ok: boolean; readonly output: string }> {
     const options = {
@@ -116,7 +121,7 @@ export class ExampleApp {
     }
 
     return new Promise((resolve) =>
-      execFile(process.execPath, [TOOLS.waypost, ...args], options, (error, stdout, stderr) =>
+      execFile(process.execPath, [TOOLS[tool], ...args], options, (error, stdout, stderr) =>
         resolve({ ok: error === null, output: stdout + stderr }),
       ),
     )

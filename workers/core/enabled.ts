@@ -123,6 +123,6 @@ export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
 
   // The network name goes at the end of the message, because a socket's close reason may be
   // truncated.
-  const message = `this network is not served; add to the edge's [vars] in wrangler.toml: NETWORKS = "${unlisted}"`
+  const message = `this network is not served; add to the edge's vars: NETWORKS = "${unlisted}"`
   return refuseWithAdvice(c, 'network-denied', message)
 }

@@ -200,7 +200,7 @@ function explainMissingResponse(url: URL, error: Error) {
   return {
     what: code === undefined ? 'No answer.' : `No answer (${code}).`,
     advice: isLocal(url)
-      ? `Is an edge running at ${url.origin}? Start one with \`npx waypost dev\`.`
+      ? `Is an edge running at ${url.origin}? Start one with \`npm run dev\`.`
       : 'Do other sites load? A firewall or VPN may block this one.',
   }
 }

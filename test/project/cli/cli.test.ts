@@ -5,10 +5,7 @@ import { COMMANDS } from '../../../cli/commands.ts'
 import { exampleFiles } from '../../../cli/examples.ts'
 import { runCli } from '../../support/servers/cli.ts'
 
-// `wrangler` passes all its arguments on.
-const names = Object.keys(COMMANDS).filter((name) => name !== 'wrangler')
-
-it.each(names)(
+it.each(Object.keys(COMMANDS))(
   '`waypost %s` has its own help page, and rejects an unknown option',
   async (name) => {
     expect(await runCli([name, '--help'])).toEqual({
@@ -23,8 +20,7 @@ it.each(names)(
 
 it.each([
   [['doctor', '--undo'], "Unknown option '--undo'"],
-  [['deploy', 'dist', 'more'], 'Unexpected argument "more"'],
-  [['dev', '--port', 'eighty'], '"eighty" is not a port'],
+  [['serve', 'wrangler.json', 'more'], 'Unexpected argument "more"'],
   [['constructor'], 'There is no command "constructor"'],
 ])('`waypost %j` fails with a clear message', async (args, message) => {
   expect(await runCli(args)).toEqual({ code: 1, output: expect.stringContaining(message) })
@@ -32,9 +28,9 @@ it.each([
 
 it('`waypost help` lists the commands, or explains the one that it is given', async () => {
   expect((await runCli(['help'])).output).toContain('Usage: npx waypost <command>')
-  expect((await runCli(['help', 'dev'])).output).toContain('Usage: npx waypost dev ')
+  expect((await runCli(['help', 'serve'])).output).toContain('Usage: npx waypost serve ')
 })
 
-it('the starter has no comments for our linter, and does not exclude functions from its type check', () => {
-  expect([...exampleFiles('chat').values()].join()).not.toMatch(/biome-ignore|"functions\.ts"/)
+it('the starter has no comments for our linter', () => {
+  expect([...exampleFiles('chat').values()].join()).not.toMatch(/biome-ignore/)
 })

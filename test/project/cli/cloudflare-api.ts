@@ -169,14 +169,16 @@ export class CloudflareApi implements Disposable {
       return this.#store(path.split('/')[2] ?? '', await new Response(body, { headers }).formData())
     }
 
-    if (request.method === 'PUT' && path.endsWith('/secrets') && this.uploads.length > 0) {
-      const { name, text } = JSON.parse(body.toString())
-      this.secrets[name] = text
-      return { result: { name } }
-    }
-
     if (this.uploads.length === 0) {
       return { status: 404, code: 10_007, message: 'This Worker does not exist' }
+    }
+
+    if (path.endsWith('/secrets-bulk')) {
+      for (const { name, text = '' } of Object.values<Binding>(JSON.parse(`${body}`).secrets)) {
+        this.secrets[name] = text
+      }
+
+      return { result: {} }
     }
 
     if (path.endsWith('/secrets')) {

@@ -103,7 +103,7 @@ it('the doctor works on a closed edge, and never blames the network for a refusa
 it('the doctor explains how to start an edge if none is running locally', async () => {
   await expect(doctor(`http://localhost:${await freePort()}`)).rejects.toMatchObject({
     message: expect.stringContaining('No answer (ECONNREFUSED)'),
-    hint: expect.stringContaining('npx waypost dev'),
+    hint: expect.stringContaining('npm run dev'),
   })
 })
 

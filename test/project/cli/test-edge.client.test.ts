@@ -1,17 +1,10 @@
 // Tests `waypost/test` in the way that an application's tests would use it.
 
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { startEdge } from '../../../cli/test-edge.ts'
 import { buildEdge } from '../../../scripts/build-edge.ts'
 import { connect } from '../../support/clients/relay-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
-import { CLI } from '../../support/servers/cli.ts'
-import { freePort } from '../../support/servers/local-edge.ts'
 
 const DAY_MS = 86_400_000
 
@@ -63,35 +56,4 @@ it('keeps connected clients in their room during advance()', async () => {
   const bobsRoom = await bob.room('long').ready
   await expect.poll(() => bobsRoom.peers.length).toBe(1)
   expect(states).toEqual([])
-})
-
-it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the billable usage', async () => {
-  const cwd = mkdtempSync(join(tmpdir(), 'waypost-dev-cloud-'))
-  const port = await freePort()
-  const child = spawn(process.execPath, [CLI, 'dev', '--cloud', '--port', `${port}`], { cwd })
-  const exited = once(child, 'exit')
-  let output = ''
-
-  for (const stream of [child.stdout, child.stderr]) {
-    stream.on('data', (chunk) => (output += chunk))
-  }
-
-  try {
-    await expect.poll(() => output).toContain('Waypost is running')
-    expect(output).toContain(`createClient({ edge: 'http://localhost:${port}/edge' })`)
-
-    for (const path of ['/', '/edge/']) {
-      expect(await (await fetch(`http://127.0.0.1:${port}${path}`)).text()).toContain('<title>')
-    }
-
-    await using waypost = await connect(`http://127.0.0.1:${port}/edge`)
-    await waypost.room('lobby').ready
-    await expect
-      .poll(() => output)
-      .toMatch(/Billed so far: [1-9]\d* Worker requests, [1-9]\d* object requests/)
-  } finally {
-    child.kill('SIGINT')
-    await exited
-    rmSync(cwd, { recursive: true })
-  }
 })

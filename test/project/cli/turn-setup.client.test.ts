@@ -1,8 +1,8 @@
-// How `npx waypost deploy --turn` gets and checks its key, against a fake Cloudflare API.
+// How `npx waypost secrets --turn` gets and checks its key, against a fake Cloudflare API.
 
 import { createHmac } from 'node:crypto'
 import { expect, it, onTestFinished } from 'vitest'
-import { setUpTurn, type TurnSetup } from '../../../cli/deploy/turn-setup.ts'
+import { setUpTurn, type TurnSetup } from '../../../cli/worker/turn-setup.ts'
 import { TURN_SECRET, TurnServer } from '../../support/network/turn-server.ts'
 import { needs } from '../../support/requirements.ts'
 import { CloudflareApi, TURN_KEY } from './cloudflare-api.ts'

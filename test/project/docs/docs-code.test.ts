@@ -102,7 +102,8 @@ function examples(): [name: string, code: string][] {
   const imports = new Map<string, string>()
   for (const entryPoint of Object.keys(ENTRY_POINTS)) {
     for (const name of exportsOf(entryPoint).keys()) {
-      if (!imports.has(name)) {
+      // In the examples, `waypost` is a client and not the Vite plugin.
+      if (!imports.has(name) && name !== 'waypost') {
         imports.set(name, `import { ${name} } from '${entryPoint}'\n`)
       }
     }

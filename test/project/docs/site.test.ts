@@ -1,15 +1,14 @@
-// Tests the cache rules and the service worker that a deploy adds to a site.
+// Tests the cache rules and the service worker that the build adds to a site.
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished } from 'vitest'
-import { Project } from '../../../cli/project.ts'
 import { hashedFolders, prepareSite } from '../../../cli/worker/site.ts'
 
 /** Returns the prepared files in the site's top folder. */
-function prepared(files: Readonly<Record<string, string>>): Record<string, string> {
+function prepared(files: Readonly<Record<string, string>>, options = {}): Record<string, string> {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-site-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
 
@@ -18,13 +17,13 @@ function prepared(files: Readonly<Record<string, string>>): Record<string, strin
     writeFileSync(join(folder, 'dist', name), text)
   }
 
-  prepareSite(join(folder, 'dist'), join(folder, 'site'))
-  const top = readdirSync(join(folder, 'site'), { withFileTypes: true }).filter((entry) =>
+  prepareSite(join(folder, 'dist'), '/edge', options)
+  const top = readdirSync(join(folder, 'dist'), { withFileTypes: true }).filter((entry) =>
     entry.isFile(),
   )
 
   return Object.fromEntries(
-    top.map(({ name }) => [name, readFileSync(join(folder, 'site', name), 'utf8')]),
+    top.map(({ name }) => [name, readFileSync(join(folder, 'dist', name), 'utf8')]),
   )
 }
 
@@ -52,8 +51,9 @@ it.each([
   },
 )
 
-it('uses the folder name for an application that has no name', () => {
-  expect(new Project(join(tmpdir(), 'My_Shop 2')).name).toBe('my-shop-2')
+it('does not let the fallback page be cached in the place of a missing script', () => {
+  const { _headers: headers } = prepared({ 'assets/a-B4x_9Qz1.js': '' }, { hasFallbackPage: true })
+  expect(headers).toMatch(/^\/assets\/a-B4x_9Qz1\.js\n.*immutable\n$/)
 })
 
 it("adds preload hints for each page's own styles and scripts", () => {
@@ -70,9 +70,12 @@ it("adds preload hints for each page's own styles and scripts", () => {
   )
 })
 
-it("keeps the application's sw.js and cache rules, and does not publish hidden files", () => {
+it("keeps the application's sw.js and cache rules, and does not publish local secrets", () => {
   const own = { 'index.html': '', 'sw.js': 'own', _headers: '/*\n  Cache-Control: no-cache\n' }
-  expect(prepared({ ...own, '.env': 'SECRET=1', 'assets/index-B4x_9Qz1.js': '' })).toEqual(own)
+  expect(prepared({ ...own, 'assets/index-B4x_9Qz1.js': '' })).toEqual({
+    ...own,
+    '.assetsignore': expect.stringMatching(/^\.env$.*^\.dev\.vars/ms),
+  })
 })
 
 it.each([

@@ -2,9 +2,12 @@
 // well it tree-shakes.
 
 import { execFileSync, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { get } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, inject, it, onTestFinished } from 'vitest'
 import { createTestHarness } from 'wrangler'
@@ -13,6 +16,7 @@ import { root } from '../../../scripts/paths.ts'
 import { readJson } from '../../../scripts/repository/repository-files.ts'
 import { importsOf, parse } from '../../../scripts/repository/source.ts'
 import { ExampleApp } from '../../examples/example-app.ts'
+import { openRoom } from '../../support/clients/clients.ts'
 import { TEST_SECRET } from '../../support/clients/passes.ts'
 
 const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
@@ -88,7 +92,7 @@ describe('the package', () => {
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
-      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|js\.map|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
+      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|js\.map|d\.ts)|wrangler\.json|LICENSES\.txt)$/,
       /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
       /^examples\/[\w./[\]-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
@@ -119,7 +123,7 @@ describe('the package', () => {
   })
 
   it('imports only its declared dependencies', () => {
-    const scripts = files.filter((path) => /^dist\/(?:chunks|client)\/.*\.js$/.test(path))
+    const scripts = files.filter((path) => /^dist\/(?:chunks|cli|client)\/.*\.js$/.test(path))
     const sources = parse(
       Object.fromEntries(
         scripts.map((path) => [path.replace(/js$/, 'ts'), readFileSync(join(root, path), 'utf8')]),
@@ -198,7 +202,12 @@ export default {
     const installed = join('node_modules', '@cloudflare', 'workers-types')
     cpSync(join(root, installed), join(consumer, installed), { recursive: true })
     checkTypes(consumer, 'worker.ts', { lib: ['ES2024'], types: ['@cloudflare/workers-types'] })
-    const config = { ...readJson('dist/edge/wrangler.json'), name: 'own-worker', main: 'worker.ts' }
+    const config = {
+      ...readJson('dist/edge/wrangler.json'),
+      name: 'own-worker',
+      main: 'worker.ts',
+      build: {},
+    }
     writeFileSync(join(consumer, 'wrangler.json'), JSON.stringify(config))
     const harness = createTestHarness({
       workers: [
@@ -243,47 +252,62 @@ export default {
       expect(await (await harness.fetch('/p2p/compat/peerjs')).text()).toContain(
         "export * from 'waypost/edge/peerjs'",
       )
+
+      const bindings = config.durable_objects.bindings.slice(1)
+      const configPath = join(consumer, 'incomplete.json')
+      writeFileSync(configPath, JSON.stringify({ ...config, durable_objects: { bindings } }))
+      await harness.update({ workers: [{ configPath }] })
+      expect(await (await harness.fetch('/p2p/v1/bootstrap')).text()).toMatch(
+        /ROOMS is missing.*SignalingRoom/,
+      )
     } finally {
       await harness.close()
     }
   })
 
-  it('explains how to add the dashboard to a single-page app, and then serves it with its own headers', async () => {
-    const app = new ExampleApp('own-worker')
+  it('`waypost/vite` adds the dashboard and a feature to a single-page app, and guards its deploy', async () => {
+    const app = new ExampleApp('chat')
     onTestFinished(() => app.remove())
-    mkdirSync(join(app.folder, 'dist'))
-    app.write('dist/index.html', '<title>My app</title>')
-    app.write('dist/_headers', '/*\n  Content-Security-Policy: default-src *\n')
+    mkdirSync(join(app.folder, 'public'), { recursive: true })
+    app.write('index.html', '<title>My app</title>')
+    app.write('public/_headers', '/*\n  Content-Security-Policy: default-src *\n')
 
-    const configPath = join(app.folder, 'wrangler.json')
-    const config = JSON.parse(readFileSync(configPath, 'utf8'))
-    const singlePage = { ...config.assets, not_found_handling: 'single-page-application' }
+    const assets = { binding: 'FILES', not_found_handling: 'single-page-application' }
+    const worker = readFileSync(join(app.folder, 'worker.ts'), 'utf8')
+    app.write('wrangler.jsonc', JSON.stringify({ main: 'worker.ts', assets }))
+    app.write('worker.ts', `${worker}\nexport * from 'waypost/edge/peerjs'`)
+    await app.run('vite', 'build')
 
-    async function openDashboard(assets: object | undefined) {
-      app.write('wrangler.json', JSON.stringify({ ...config, assets }))
-      const harness = createTestHarness({ workers: [{ configPath }] })
+    for (const command of ['dev', 'preview'] as const) {
+      const { url, stop } = await app[command]()
+      await using _ = { [Symbol.asyncDispose]: async () => void (await stop()) }
 
-      try {
-        await harness.listen()
-        const response = await harness.fetch('/edge/')
-        return { text: await response.text(), headers: response.headers }
-      } finally {
-        await harness.close()
+      // `fetch` cannot send this header.
+      const headers = { 'Sec-Fetch-Mode': 'navigate' }
+      const [page] = await once(get(`${url}/edge/`, { headers }), 'response')
+      const html = await text(page)
+      expect(html, command).toContain('<title>Waypost</title>')
+      expect(html).not.toContain('data-checkout')
+      expect((await fetch(`${url}/edge/main.js`)).status).toBe(200)
+
+      for (const [name, value] of Object.entries(DASHBOARD_HEADERS)) {
+        expect(page.headers[name.toLowerCase()]).toBe(value)
       }
+
+      await openRoom(`${url}/edge`, [{}, {}])
+      const socket = new WebSocket(`${url}/edge/compat/peerjs/peerjs?key=peerjs&id=a&token=b`)
+      const [{ data }] = await once(socket, 'message')
+      expect(data).toContain('OPEN')
     }
 
-    expect((await openDashboard(undefined)).text).toContain('no static assets bound as ASSETS')
-    expect((await openDashboard(singlePage)).text).toContain('npx waypost assets')
-
-    await app.run('waypost', 'assets', 'dist')
-    const { text, headers } = await openDashboard(singlePage)
-
-    expect(text).toContain('<title>Waypost</title>')
-    expect(text).not.toContain('data-checkout')
-
-    for (const [name, value] of Object.entries(DASHBOARD_HEADERS)) {
-      expect(headers.get(name)).toBe(value)
-    }
+    app.write('.dev.vars', `TOKEN_SECRET=${TEST_SECRET}\n`)
+    const { ok, output } = await app.runToolWith(
+      { WRANGLER_HIDE_BANNER: 'true', WRANGLER_SEND_METRICS: 'false' },
+      'wrangler',
+      'deploy',
+      '--dry-run',
+    )
+    expect([ok, output]).toEqual([false, expect.stringContaining('"required": ["TOKEN_SECRET"]')])
   })
 
   it('adds almost nothing to the bundle of an application that does not use `createClient`', async () => {

@@ -12,9 +12,7 @@ import { CLI } from './cli.ts'
 import { freePort } from './local-edge.ts'
 
 export interface ServedOptions {
-  /**
-   * The application's folder. wrangler must be installed in it, or the command would download it.
-   */
+  /** The application's folder, in which wrangler must be installed. */
   readonly folder: string
   /**
    * The script of the `waypost` command. By default it runs from the sources, but it still needs

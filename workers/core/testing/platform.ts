@@ -1,4 +1,4 @@
-// The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd, passes
+// The simulated Cloudflare of `waypost/test`. It runs in workerd, passes
 // each request to the unchanged edge, and meters its work. A test in Node calls the other public
 // methods through requests to CONTROL_PATH. `Controls` and `Housekeeping` document them.
 //

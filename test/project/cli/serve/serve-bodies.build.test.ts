@@ -1,9 +1,8 @@
 // Tests that request bodies cannot exhaust the memory of `waypost serve`, even at a function that
 // reads whatever it is sent, as the tutorial's login does.
 
-import { readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { type ClientRequest, request } from 'node:http'
-import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { ExampleApp } from '../../../examples/example-app.ts'
 import { openRoom } from '../../../support/clients/clients.ts'
@@ -16,15 +15,18 @@ const USER = '198.51.100.1'
 /** Each attack sends about twice as much as this. */
 const GROWTH_MIB_MAX = 250
 
-const app = new ExampleApp('chat')
+const app = new ExampleApp('edge')
 let edge: ServedEdge
 
 beforeAll(async () => {
-  // Without a page, `serve` has nothing to build.
-  rmSync(join(app.folder, 'index.html'))
   app.write(
-    'functions.js',
-    'export default { fetch: async (request) => Response.json((await request.arrayBuffer()).byteLength) }',
+    'worker.ts',
+    `import { edge } from 'waypost/edge'
+    export * from 'waypost/edge/objects'
+    const waypost = edge()
+    export default { fetch: async (request, ...rest) => request.url.endsWith('/api/upload')
+      ? Response.json((await request.arrayBuffer()).byteLength)
+      : waypost.fetch(request, ...rest) }`,
   )
 
   edge = await ServedEdge.start({ folder: app.folder, args: ['--proxy', '127.0.0.1'] })

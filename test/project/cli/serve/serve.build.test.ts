@@ -12,16 +12,15 @@ import {
   mkdirSync,
   openSync,
   readFileSync,
-  rmSync,
   statSync,
   symlinkSync,
 } from 'node:fs'
 import { get, request } from 'node:http'
 import { connect } from 'node:net'
 import { join } from 'node:path'
-import { json } from 'node:stream/consumers'
+import { json, text as readText } from 'node:stream/consumers'
 import { promisify } from 'node:util'
-import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { removeEmptyDatabases } from '../../../../cli/serve/empty-databases.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { SLOW_BODIES_PER_ADDRESS_MAX } from '../../../../protocol/core/edge/rate-limit/load-shedder.ts'
@@ -40,17 +39,24 @@ import { startBucket } from '../../../support/servers/seaweed.ts'
 import { ServedEdge } from '../../../support/servers/served-edge.ts'
 
 const app = new ExampleApp('chat')
-// Without a page, `serve` has nothing to build.
-rmSync(join(app.folder, 'index.html'))
-mkdirSync(join(app.folder, 'site'))
-app.write('site/index.html', '<h1>Hello</h1>')
+app.write('index.html', '<h1>Hello</h1>')
 app.write(
-  'functions.js',
-  `export default { fetch: (request, env) => request.url.endsWith('/api/me')
-    ? Response.json({ url: request.url, address: request.headers.get('CF-Connecting-IP'),
-        country: request.headers.get('CF-IPCountry'), vars: [env.IDENTITY_SECRET, env.OWN, env.OTHER] })
-    : new Response(null, { status: 404 }) }`,
+  'wrangler.jsonc',
+  JSON.stringify({ main: 'worker.ts', assets: { not_found_handling: 'single-page-application' } }),
 )
+app.write(
+  'worker.ts',
+  `import { Hono } from 'hono'
+  import { secureHeaders } from 'hono/secure-headers'
+  import { edge } from 'waypost/edge'
+  export * from 'waypost/edge/objects'
+  export default new Hono()
+    .use(secureHeaders())
+    .mount('/edge', edge().fetch, { replaceRequest: false })
+    .get('/api/me', ({ req, env }) => Response.json({ url: req.url, address: req.header('CF-Connecting-IP'),
+      country: req.header('CF-IPCountry') ?? null, vars: [env.IDENTITY_SECRET, env.OWN, env.OTHER] }))`,
+)
+beforeAll(() => app.run('vite', 'build').then(() => {}), 60_000)
 afterAll(() => app.remove())
 
 const UPGRADE_HEADERS = {
@@ -103,13 +109,14 @@ async function getJson(url: string, headers = {}): Promise<{ status: number; bod
 }
 
 it('serves the site, keeps its secrets and data when it is killed, and stops cleanly while clients are connected', async () => {
-  await using edge = await serve(['site'])
+  await using edge = await serve()
   const { settings } = edge
   expect(Object.keys(settings).sort()).toEqual(['ADMIN_TOKEN', 'PASS_SECRET'])
   expect(statSync(join(edge.data, 'settings.env')).mode & 0o077).toBe(0)
   expect(edge.output).not.toContain(settings.ADMIN_TOKEN)
-  const page = await fetch(`${edge.origin}/some/route`, { headers: { Accept: 'text/html' } })
-  expect(await page.text()).toBe('<h1>Hello</h1>')
+  const headers = { 'Sec-Fetch-Mode': 'navigate' }
+  const [page] = await once(get(`${edge.origin}/some/route`, { headers }), 'response')
+  expect(await readText(page)).toBe('<h1>Hello</h1>')
   expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>')
   const isStoredAt = await store(edge.url, 'crash')
 
@@ -117,6 +124,7 @@ it('serves the site, keeps its secrets and data when it is killed, and stops cle
 
   // Renaming the application must not hide its data.
   app.write('package.json', JSON.stringify({ name: 'renamed', type: 'module' }))
+  await app.run('vite', 'build')
   await edge.up()
   expect(edge.settings).toEqual(settings)
   await isStoredAt(edge.url)
@@ -339,14 +347,12 @@ it('restores backups in both directions between itself and the imitation of Clou
   }
 })
 
-it("runs an application's own Worker, with a data folder behind a symbolic link as systemd creates it", async () => {
-  const own = new ExampleApp('own-worker')
+it('runs a folder with only the edge, with a data folder behind a symbolic link as systemd creates it', async () => {
+  const own = new ExampleApp('edge')
   onTestFinished(() => own.remove())
   mkdirSync(join(own.folder, 'private/deeper/data'), { recursive: true })
   symlinkSync('private/deeper/data', join(own.folder, 'data'))
-  await using edge = await serve([join(app.folder, 'site'), '--data', 'data'], {}, own)
-  expect(await (await fetch(`${edge.origin}/api/room`)).json()).toEqual({ name: 'visitors-all' })
-  expect(await (await fetch(edge.origin)).text()).toBe('<h1>Hello</h1>')
+  await using edge = await serve(['--data', 'data'], {}, own)
   expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>Waypost</title>')
   await openRoom(edge.url, [{}, {}])
 })
@@ -361,7 +367,7 @@ it.each([
     'need the same PASS_SECRET',
   ],
   [[], { ROOM_PEERS_MAX: 'many' }, 'ROOM_PEERS_MAX'],
-  [['--data', 'functions.js'], {}, 'functions.js cannot be written'],
+  [['--data', 'worker.ts'], {}, 'worker.ts cannot be written'],
   [[], { ALERT_URL: 'http://10.0.0.5/hook' }, 'ALERT_URL is a private address'],
   [[], { COUNTRIES: '!XX' }, 'COUNTRIES works only on Cloudflare'],
   [[], { TURN_URLS: 'turn:turn.example.org' }, 'TURN_SECRET is not'],
@@ -372,10 +378,12 @@ it.each([
   })
 })
 
-it('builds the site, and starts an app that is closed in development only with a TOKEN_SECRET', async () => {
+it('asks for a build, and starts an app that is closed in development only with a TOKEN_SECRET', async () => {
   const closed = new ExampleApp('chat')
   onTestFinished(() => closed.remove())
   closed.write('.dev.vars', `TOKEN_SECRET=${TEST_SECRET}\n`)
+  expect((await closed.runWith({}, 'serve')).output).toContain('Run `vite build` first')
+  await closed.run('vite', 'build')
 
   expect(await closed.runWith({}, 'serve', '--listen', '127.0.0.1:0')).toEqual({
     ok: false,
@@ -431,7 +439,7 @@ it(
         .map((line) => line.split('=')),
     )
 
-    await using edge = await serve(['site', '--proxy', '127.0.0.1'], {
+    await using edge = await serve(['--proxy', '127.0.0.1'], {
       ...env,
       EDGE_ORIGINS: origin,
     })
