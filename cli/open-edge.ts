@@ -8,6 +8,10 @@ import { CLOUDFLARE_TURN_CENTS } from '../protocol/core/webrtc/paths/limits.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 import { CommandError, say } from './terminal.ts'
 
+export const OPEN_EDGE_WARNING =
+  'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can ' +
+  'join its rooms, store mail and documents on it, and use up its daily budgets.'
+
 /** What the commands say about an open edge that uses Cloudflare's TURN service. */
 export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`
 
@@ -63,10 +67,7 @@ export function warnOfOpenEdge(production: Readonly<Record<string, unknown>>): v
     return
   }
 
-  say(
-    'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can\n' +
-      'join its rooms, store mail and documents on it, and use up its daily budgets.',
-  )
+  say(OPEN_EDGE_WARNING)
 
   if (production.TURN_KEY_ID) {
     say(`While it is open, ${OPEN_TURN_RISK}.`)

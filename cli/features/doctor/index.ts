@@ -24,7 +24,7 @@ import { VERSION } from '../../../protocol/core/base/version.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { edgeUrl, isLocal, tokenOption } from '../../admin-api.ts'
-import { OPEN_TURN_RISK } from '../../open-edge.ts'
+import { OPEN_EDGE_WARNING, OPEN_TURN_RISK } from '../../open-edge.ts'
 import { CommandError, say, showProgress } from '../../terminal.ts'
 import { testTurn } from '../../turn.ts'
 import { type JourneyOptions, runJourney } from './journey.ts'
@@ -164,7 +164,7 @@ async function nodePlatform(url: URL, options: DoctorOptions): Promise<Platform>
     token: token ?? '',
     tokenAdvice: "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET.",
     udp: { observeNat, testTurn },
-    checks: [checkTurnCost, (examination) => runJourney(examination, options)],
+    checks: [checkOpenEdge, checkTurnCost, (examination) => runJourney(examination, options)],
     explainSilence: (error) => explainMissingResponse(url, error),
   }
 }
@@ -203,6 +203,11 @@ function explainMissingResponse(url: URL, error: Error) {
       ? `Is an edge running at ${url.origin}? Start one with \`npm run dev\`.`
       : 'Do other sites load? A firewall or VPN may block this one.',
   }
+}
+
+function checkOpenEdge({ bootstrap, platform }: Examination): Findings {
+  const isExposed = bootstrap?.access === 'open' && !isLocal(platform.url)
+  return isExposed ? outcomes('open', 'Logins').warn(OPEN_EDGE_WARNING) : []
 }
 
 /** Warns if an edge that needs no token hands out credentials for Cloudflare's billed TURN. */

@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { DEV_VARS, ensureDevVars } from '../../../cli/dev-vars.ts'
+import { DEV_VARS, ensureDevVars, prepareDevVars } from '../../../cli/dev-vars.ts'
 import { refuseIfAuthIsOnlyLocal } from '../../../cli/open-edge.ts'
 import { CommandError } from '../../../cli/terminal.ts'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'
@@ -36,6 +36,12 @@ beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), 'waypost-vars-'))
 })
 afterEach(() => rmSync(folder, { recursive: true, force: true }))
+
+it("does not hide an application's .env behind a new settings file", () => {
+  writeFileSync(join(folder, '.env'), 'OWN=1')
+  expect(prepareDevVars(folder)).toEqual({})
+  expect(text).toThrow('ENOENT')
+})
 
 it('creates the settings file with a valid secret', () => {
   expect(ensureDevVars(folder)).toBe(true)

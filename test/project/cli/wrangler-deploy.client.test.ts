@@ -198,6 +198,7 @@ it('generates one secret for concurrent first requests, and keeps it after a res
 
 it('deploys to a temporary account despite a login, and passes every step of the journey', () => {
   expect(upload.account).toBe(TEMPORARY_ACCOUNT)
+  expect(report).toMatch(/Logins: .*this edge is open/)
 
   const journey = report.slice(report.indexOf('[ok] Join a room'))
   expect(journey.match(/^\[\w+\] [^:]+/gm)).toEqual([
