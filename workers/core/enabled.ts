@@ -19,13 +19,14 @@ export const exportedFeatures: Record<string, EdgeFeature> = {}
 export const exportLine = (name: string) => `export * from 'waypost/edge/${name}'`
 
 /**
- * Cloudflare creates a class only if the configuration declares it. If an exported feature's class
+ * Cloudflare creates a class only if the configuration declares it. If a feature's class
  * is not declared, this returns instructions for adding it.
  */
-export function missingBindingAdvice(env: object): string | undefined {
-  const objects = Object.values(exportedFeatures).flatMap((feature) =>
-    Object.entries(feature.objects ?? {}),
-  )
+export function missingBindingAdvice(
+  env: object,
+  features: readonly EdgeFeature[],
+): string | undefined {
+  const objects = features.flatMap((feature) => Object.entries(feature.objects ?? {}))
 
   const missing = objects.find(([binding]) => !(binding in env))
   if (missing === undefined) {
@@ -34,7 +35,8 @@ export function missingBindingAdvice(env: object): string | undefined {
 
   const [binding, className] = missing
   return (
-    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
+    `the binding ${binding} is missing: use waypost() from waypost/vite, or in your wrangler configuration, ` +
+    `add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
     `and "${className}": { "type": "durable-object", "storage": "sqlite" } to exports`
   )
 }
@@ -77,11 +79,11 @@ function isListed(c: EdgeContext, name: string): boolean {
 }
 
 function adviseHowToEnable(c: EdgeContext, name: string): string {
-  // Our CLI always writes the variable FEATURES, even if it is empty, and bundles all that it
-  // lists. So a feature that is listed but disabled means that the Worker is the application's own.
-  const isCliDeployment = c.env.FEATURES !== undefined && !isListed(c, name)
+  // This repository's Worker and test edges always have the variable FEATURES, and contain all that
+  // it lists. So a feature that is listed but disabled means that the Worker is an application's.
+  const usesSetting = c.env.FEATURES !== undefined && !isListed(c, name)
 
-  return isCliDeployment
+  return usesSetting
     ? `add FEATURES = "${name}" to the edge's [vars] in wrangler.toml`
     : `add this line to your Worker: ${exportLine(name)}`
 }
@@ -121,6 +123,6 @@ export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
 
   // The network name goes at the end of the message, because a socket's close reason may be
   // truncated.
-  const message = `this network is not served; add to the edge's [vars] in wrangler.toml: NETWORKS = "${unlisted}"`
+  const message = `this network is not served; add to the edge's vars: NETWORKS = "${unlisted}"`
   return refuseWithAdvice(c, 'network-denied', message)
 }
