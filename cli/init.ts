@@ -167,17 +167,32 @@ function planApp(folder: string, example: string, manager: string): App {
   }
   files.set('package.json', `${JSON.stringify(manifest, null, 2)}\n`)
 
-  // A new package needs its own settings, or pnpm would install the project around it instead.
-  const governing = existing === undefined ? [folder] : withParents(folder)
-  if (manager === 'pnpm' && !governing.some((each) => existsSync(join(each, PNPM_SETTINGS)))) {
-    const lines = Object.keys(INSTALL_SCRIPTS).map((name) => `  ${name}: true\n`)
-    files.set(PNPM_SETTINGS, `allowBuilds:\n${lines.join('')}`)
+  if (manager === 'pnpm' && needsPnpmSettings(folder)) {
+    files.set(PNPM_SETTINGS, pnpmSettings(example))
   }
 
   const devScript = template.scripts?.dev
   const startCommand =
     manifest.scripts.dev === devScript ? `${manager} run dev` : `npx ${devScript}`
   return { folder, example, files, startCommand }
+}
+
+/** A new package needs its own settings, or pnpm would install the project around it instead. */
+function needsPnpmSettings(folder: string): boolean {
+  const governing = readPackageJson(folder) === undefined ? [folder] : withParents(folder)
+  return !governing.some((each) => existsSync(join(each, PNPM_SETTINGS)))
+}
+
+function pnpmSettings(example: string): string {
+  const lines = ['allowBuilds:', ...Object.keys(INSTALL_SCRIPTS).map((name) => `  ${name}: true`)]
+  if (example === 'edge') {
+    lines.push(
+      "# With symbolic links, wrangler would bundle the edge's lazy module into its main script.",
+      'nodeLinker: hoisted',
+    )
+  }
+
+  return `${lines.join('\n')}\n`
 }
 
 /**

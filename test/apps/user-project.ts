@@ -4,6 +4,7 @@
 import { exec } from 'node:child_process'
 import {
   appendFileSync,
+  globSync,
   mkdirSync,
   readdirSync,
   readFileSync,
@@ -107,8 +108,14 @@ export class UserProject {
 
   /** Makes a dry run of a deploy, and searches the files that wrangler would make public. */
   async expectSafeDeploy(command: string, subfolder = '.'): Promise<string> {
-    const output = await this.run(`cd ${subfolder} && ${command} --dry-run`)
+    const upload = temporaryFolder(this.#stack)
+    const output = await this.run(`cd ${subfolder} && ${command} --dry-run --outdir "${upload}"`)
     expect(output).toContain('env.ROOMS')
+
+    // However the package was installed, the backend's client must stay out of the main script.
+    const scripts = globSync(join(upload, '**/*.js'))
+    const clients = scripts.filter((file) => readFileSync(file).includes('RTCPeerConnection'))
+    expect(clients).toEqual([expect.stringContaining('backend-client')])
 
     const [, assets = ''] = /from the assets directory (.+)/.exec(output) ?? []
     const files = readdirSync(assets, { recursive: true, withFileTypes: true })

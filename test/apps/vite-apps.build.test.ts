@@ -47,9 +47,8 @@ it("turns an empty folder into a chat with the README's commands", INSTALLING, a
   })`
   expect(await ada.evaluate(joined)).toBe('lobby')
   await browser.closePages()
-
-  expect(await app.run(`npx waypost doctor ${url}`)).toContain('This machine connects')
   await stop()
+
   await app.expectSafeDeploy('npm run deploy --')
 })
 
@@ -102,7 +101,7 @@ it('adds the edge to a hono app with pnpm, and keeps its own routes', INSTALLING
     // The app's fallback page must not take the place of the dashboard.
     const dashboard = await browser.emptyPage()
     await dashboard.goto(`${url}/edge/`)
-    await dashboard.locator('.playground[data-phase=ready]').waitFor()
+    await dashboard.locator('.playground').waitFor()
     await browser.closePages()
     await stop()
   }

@@ -137,6 +137,13 @@ export class ExampleApp {
     return this.#startVite('preview')
   }
 
+  /** Serves that result with `wrangler dev`, which also compresses responses as Cloudflare does. */
+  async wranglerDev(): Promise<RunningApp> {
+    const port = await freePort()
+    const address = ['--ip', '127.0.0.1', '--port', `${port}`, '--inspector-port', '0']
+    return this.#start('wrangler', ['dev', ...address], port)
+  }
+
   /** Runs `waypost serve` with the settings of .dev.vars. */
   async serve(...args: string[]): Promise<RunningApp> {
     const data = mkdtempSync(join(this.folder, '.serve-'))

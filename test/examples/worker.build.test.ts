@@ -1,4 +1,4 @@
-// Tests examples/worker with `vite`, and with `vite preview`, which serves what a deploy publishes.
+// Tests examples/worker in development, and as the build that a deploy would publish.
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -58,10 +58,10 @@ describe('vite', () => {
   })
 })
 
-describe('vite preview', () => {
+describe('the built app', () => {
   beforeAll(async () => {
     await app.run('vite', 'build')
-    server = await app.preview()
+    server = await app.wranglerDev()
   })
 
   it('routes requests as the development server does', expectRoutes)
