@@ -2,11 +2,16 @@
 // may reach a different isolate. The object stores nothing and hibernates between requests.
 
 import { EdgeObject } from './edge-object.ts'
+import { refuseOtherRouter } from './sockets/upgrade.ts'
 import { answerClose, sendTo } from './sockets/websocket.ts'
 
 export class TunnelInbox extends EdgeObject<unknown> {
   /** Called once, by the Worker that holds the tunnel. */
-  override fetch(_request: Request): Response {
+  override fetch(request: Request): Response {
+    return refuseOtherRouter(request) ?? this.#accept()
+  }
+
+  #accept(): Response {
     const { 0: client, 1: server } = new WebSocketPair()
     this.ctx.acceptWebSocket(server)
     return new Response(null, { status: 101, webSocket: client })

@@ -34,7 +34,7 @@ import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/featu
 import { renewedPassFrame } from '../core/pass-renewal.ts'
 import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
-import { BAD_REQUEST, BUSY, SocketRequest } from '../core/sockets/upgrade.ts'
+import { BAD_REQUEST, BUSY, refuseOtherRouter, SocketRequest } from '../core/sockets/upgrade.ts'
 import { tracedFetch } from '../core/tracing.ts'
 import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
 import { FrameBatcher } from './frame-batcher.ts'
@@ -95,8 +95,11 @@ export class SignalingRoom extends RoomServer<Settings> {
 
   /** Only the Worker calls this, after it has admitted the client. */
   override async fetch(request: Request): Promise<Response> {
-    return tracedFetch(this.ctx, this.env, 'SignalingRoom', request, () =>
-      this.#join(new SocketRequest(request)),
+    return (
+      refuseOtherRouter(request) ??
+      tracedFetch(this.ctx, this.env, 'SignalingRoom', request, () =>
+        this.#join(new SocketRequest(request)),
+      )
     )
   }
 

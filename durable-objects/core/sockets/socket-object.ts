@@ -12,7 +12,7 @@ import type { Refusal } from '../feature.ts'
 import { tracedFetch } from '../tracing.ts'
 import type { RenewalOutcome } from './leased-sockets.ts'
 import type { SocketBans, SocketSettings } from './sockets.ts'
-import { Upgrade } from './upgrade.ts'
+import { refuseOtherRouter, Upgrade } from './upgrade.ts'
 
 /** What this class needs of `LeasedSockets` or `CompatSockets`. */
 interface ObjectSockets {
@@ -43,8 +43,9 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
 
   /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
   override fetch(request: Request): Response | Promise<Response> {
-    return tracedFetch(this.ctx, this.env, this.className, request, () =>
-      this.#handleUpgrade(request),
+    return (
+      refuseOtherRouter(request) ??
+      tracedFetch(this.ctx, this.env, this.className, request, () => this.#handleUpgrade(request))
     )
   }
 

@@ -9,6 +9,16 @@ import { closeWith } from './websocket.ts'
 export const BAD_REQUEST: Refusal = { code: 'bad-request', retryAfterMs: 0 }
 export const BUSY: Refusal = { code: 'edge-busy', retryAfterMs: 0 }
 
+/**
+ * Objects believe what the Worker tells them about a client. But the application's Worker may also
+ * call partyserver's router, which passes anyone's request to any binding, and adds this header.
+ */
+export function refuseOtherRouter({ headers }: Request): Response | undefined {
+  return headers.has('x-partykit-namespace')
+    ? new Response('This object belongs to Waypost, and is not a party.', { status: 404 })
+    : undefined
+}
+
 /** What the Worker has told us about a client that it has admitted. */
 export class SocketRequest {
   readonly headers: Headers

@@ -4,7 +4,8 @@
 // The expectations are written by hand, from docs/guides/access.md and docs/threat-model.md. They
 // must never be derived from `Route.access`.
 
-import { exports } from 'cloudflare:workers'
+import { env, exports } from 'cloudflare:workers'
+import { routePartykitRequest } from 'partyserver'
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../../client/features/server/index.ts'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
@@ -448,4 +449,23 @@ const ROUTES_OF_HIDDEN_ROOMS = POLICY.room.filter((at) => !at.includes('topics')
 it.each(ROUTES_OF_HIDDEN_ROOMS)("%s refuses another peer's waiting room", async (at) => {
   const { code } = await closedEdge(await requestBy(at, user({}), 'waypost/waiting/another'))
   expect(code).toBe('not-allowed')
+})
+
+describe("an application's own router, which serves every binding", () => {
+  const namespaces = Object.entries(env).filter(
+    ([, binding]) => binding?.constructor.name === 'DurableObjectNamespace',
+  )
+
+  it.each(namespaces)('does not reach %s', async (_, Party) => {
+    const request = new Request('https://app.test/parties/party/any', {
+      headers: { Upgrade: 'websocket' },
+    })
+
+    // The call fails if the class has no `fetch`.
+    const outcome = await routePartykitRequest(request, { Party } as never).then(
+      (response) => response?.text(),
+      (error) => error.message,
+    )
+    expect(outcome).toMatch(/belongs to Waypost|fetch\(\)/)
+  })
 })
