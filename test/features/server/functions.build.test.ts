@@ -74,6 +74,9 @@ it('works under `waypost serve`', async () => {
 })
 
 it("a deploy keeps the backend's client out of the script that every isolate compiles", async () => {
+  // The deploy would refuse logins that are configured only locally.
+  app.write('.dev.vars', '')
+
   const output = join(app.folder, 'upload')
   await app.run('wrangler', 'deploy', '--dry-run', '--outdir', output)
 
