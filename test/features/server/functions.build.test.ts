@@ -1,6 +1,6 @@
 // Tests the packaged `waypost/server` in an application's Worker, under each command that runs it.
 
-import { globSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { SERVER_USER_ID } from '../../../client/index.ts'
@@ -81,9 +81,10 @@ it("a deploy keeps the backend's client out of the script that every isolate com
   await app.run('wrangler', 'deploy', '--dry-run', '--outdir', output)
 
   const read = (name: string) => readFileSync(join(output, name), 'utf8')
-  const clients = globSync('**/*.js', { cwd: output }).filter((name) =>
-    read(name).includes('RTCPeerConnection'),
-  )
-  expect(clients).toEqual([expect.stringContaining('backend-client')])
-  expect(/import\(.[\w./]*backend-client/.test(read('index.js'))).toBe(true)
+  const main = read('index.js')
+  const staticImports = main.match(/(?<=(?:from|import) ?")\.\/[^"]+/g) ?? []
+  const [backend = ''] = main.match(/(?<=import\(.)[\w./]*backend-client[\w.-]+/) ?? []
+
+  const hasClient = (name: string) => read(name).includes('RTCPeerConnection')
+  expect(['index.js', ...staticImports, backend].filter(hasClient)).toEqual([backend])
 })
