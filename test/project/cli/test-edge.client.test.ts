@@ -1,5 +1,8 @@
 // Tests `waypost/test` in the way that an application's tests would use it.
 
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { startEdge } from '../../../cli/test-edge.ts'
 import { buildEdge } from '../../../scripts/build-edge.ts'

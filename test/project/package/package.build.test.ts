@@ -202,18 +202,12 @@ export default {
     const installed = join('node_modules', '@cloudflare', 'workers-types')
     cpSync(join(root, installed), join(consumer, installed), { recursive: true })
     checkTypes(consumer, 'worker.ts', { lib: ['ES2024'], types: ['@cloudflare/workers-types'] })
-    const config = {
-      ...readJson('dist/edge/wrangler.json'),
-      name: 'own-worker',
-      main: 'worker.ts',
-      build: {},
-    }
+    const own = { name: 'own-worker', main: 'worker.ts', build: {} }
+    const config = { ...readJson('dist/edge/wrangler.json'), ...own }
     writeFileSync(join(consumer, 'wrangler.json'), JSON.stringify(config))
-    const harness = createTestHarness({
-      workers: [
-        { configPath: join(consumer, 'wrangler.json'), secrets: { PASS_SECRET: TEST_SECRET } },
-      ],
-    })
+    const secrets = { PASS_SECRET: TEST_SECRET }
+    const workers = [{ configPath: join(consumer, 'wrangler.json'), secrets }]
+    const harness = createTestHarness({ workers })
 
     try {
       await harness.listen()
