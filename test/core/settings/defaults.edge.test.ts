@@ -1,11 +1,13 @@
 // Tests that an edge refuses optional features, and networks other than `default`, unless its
 // settings enable them.
 
-import { expect, it, onTestFinished } from 'vitest'
-import { exportedFeatures } from '../../../workers/core/enabled.ts'
+import { createExecutionContext } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
 import { OPTIONAL_FEATURES } from '../../../workers/core/optional-features.ts'
 import * as features from '../../../workers/features.ts'
 import { withCore } from '../../../workers/routing/core-feature.ts'
+import { createEdge } from '../../../workers/routing/edge.ts'
 import { askWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const routes = withCore(features).flatMap(({ name, routes = {} }) =>
@@ -76,9 +78,11 @@ it('a misspelt name in FEATURES is a configuration error', async () => {
 })
 
 it('reports which configuration entries are missing for a feature that a custom Worker exports', async () => {
-  exportedFeatures.extra = { name: 'extra', objects: { EXTRAS: 'Extra' } }
-  onTestFinished(() => void delete exportedFeatures.extra)
-  expect(await errorOf({ FEATURES: undefined }, '/v1/bootstrap')).toEqual({
+  const edge = createEdge([{ name: 'extra', objects: { EXTRAS: 'Extra' } }])
+  const request = new Request('http://localhost/v1/bootstrap')
+  const response = await edge.fetch(request, env as never, createExecutionContext())
+
+  expect(await response.json()).toHaveProperty('error', {
     code: 'misconfigured',
     message: expect.stringContaining('{ "name": "EXTRAS", "class_name": "Extra" }'),
   })
