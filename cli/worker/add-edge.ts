@@ -111,10 +111,14 @@ function declareClasses(app: WorkerConfig, edgeExports: Readonly<Record<string, 
     return app.exports
   }
 
-  const migration = { tag: `waypost-${app.migrations.length}`, new_sqlite_classes: missing }
+  const tag = `waypost-${app.migrations.length}`
+  const migration = app.configPath?.endsWith('.toml')
+    ? `[[migrations]]\ntag = "${tag}"\nnew_sqlite_classes = ${JSON.stringify(missing)}`
+    : JSON.stringify({ tag, new_sqlite_classes: missing })
+
   throw new Error(
     'Add the classes of the edge to the end of "migrations" in your wrangler configuration:\n\n' +
-      `${JSON.stringify(migration)}\n\n` +
+      `${migration}\n\n` +
       'If you have already deployed the edge without "migrations", use "exports" for your classes.',
   )
 }

@@ -116,5 +116,6 @@ function leaveToBrowser(): never {
   }
 
   // Before React 19.3, any error has that effect, but is logged. The digest stops that in Next.js.
-  throw Object.assign(new Error(reason), { digest: 'BAILOUT_TO_CLIENT_SIDE_RENDERING' })
+  const error = new Error(`${reason} If it is, update to React 19.3, where this is no error.`)
+  throw Object.assign(error, { digest: 'BAILOUT_TO_CLIENT_SIDE_RENDERING' })
 }

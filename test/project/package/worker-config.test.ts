@@ -93,3 +93,9 @@ it.each([
 ])('lets a Worker with %j reach its origin server, if it can have one', (own, flags) => {
   expect(withEdge(own).compatibility_flags).toEqual(flags)
 })
+
+it('prints the missing migration as TOML for a wrangler.toml', () => {
+  expect(() => withEdge({ configPath: 'wrangler.toml', migrations: [{ tag: 'v1' }] })).toThrow(
+    '[[migrations]]\ntag = "waypost-1"\nnew_sqlite_classes = ["SignalingRoom"]',
+  )
+})
