@@ -4,7 +4,7 @@
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
-import { expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { EdgeObject } from '../../../durable-objects/core/edge-object.ts'
 import type { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -26,6 +26,14 @@ const ROUND = 500
 const TIMES = Number((env as unknown as { FUZZ_TIMES?: string }).FUZZ_TIMES ?? 1)
 /** Timeout for each test, before it is multiplied by `TIMES`. */
 const TIMEOUT_MS = 180_000
+/**
+ * Simulated time between two rounds, which is enough to refill a few rate-limit tokens. In real
+ * time, a slow machine's honest members would answer an attacker's probe too late.
+ */
+const ROUND_MS = 100
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ['Date'] }))
+afterEach(() => void vi.useRealTimers())
 
 /**
  * An honest member. It reads its frames, reports the bytes read as real clients do, and records the
@@ -64,12 +72,7 @@ class Honest {
  * `comesBack` is the percentage of rounds in which an attacker reconnects even though the room did
  * not remove it.
  */
-async function attack(
-  room: string,
-  messages: number,
-  comesBack: number,
-  afterRound: () => void = () => {},
-): Promise<Attack> {
+async function attack(room: string, messages: number, comesBack: number): Promise<Attack> {
   const rounds = messages / (ATTACKERS * ROUND)
   const random = new Random(`${SEED} ${room}`)
   const watch = await watched(room)
@@ -115,7 +118,7 @@ async function attack(
       honest.reads(from)
     }
 
-    afterRound()
+    vi.setSystemTime(Date.now() + ROUND_MS)
   }
 
   const numbers = Array.from({ length: rounds }, (_, round) => round)
@@ -190,27 +193,14 @@ it(
   TIMEOUT_MS * TIMES,
 )
 
-/**
- * Simulated time between two rounds, which is enough to refill a few rate-limit tokens. It is
- * fixed, so that the speed of the test machine does not matter.
- */
-const ROUND_MS = 100
-
 it(
   'a room with rate limits keeps removing hostile members',
   async () => {
-    vi.useFakeTimers({ toFake: ['Date'] })
-    try {
-      const { attackers, drops } = await attack('strict', 4_000 * TIMES, 0, () =>
-        vi.setSystemTime(Date.now() + ROUND_MS),
-      )
-      expect(drops['rate-limited']).toBeGreaterThan(400)
+    const { attackers, drops } = await attack('strict', 4_000 * TIMES, 0)
+    expect(drops['rate-limited']).toBeGreaterThan(400)
 
-      for (const { closed } of attackers) {
-        expect(closed).toBeGreaterThan(0)
-      }
-    } finally {
-      vi.useRealTimers()
+    for (const { closed } of attackers) {
+      expect(closed).toBeGreaterThan(0)
     }
   },
   TIMEOUT_MS * TIMES,
