@@ -8,7 +8,7 @@ import { root } from './paths.ts'
 const exported: Readonly<Record<string, string | { readonly default: string }>> = manifest.exports
 
 /** Resolves `waypost/react` to the file from which that export is built. */
-function resolveToSource(specifier: string): string | undefined {
+export function resolveToSource(specifier: string): string | undefined {
   if (!/^waypost(\/|$)/.test(specifier)) {
     return undefined
   }

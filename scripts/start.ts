@@ -1,7 +1,7 @@
 // `npm start` runs the whole edge from its sources, in Miniflare and with
 // state that persists between runs. It prints the address once /health responds, and restarts the
-// edge when a source file or a setting changes. The same address serves the examples and the
-// documentation, which start/page-server.ts builds on their first visit.
+// edge when a source file or a setting changes. The same address serves the examples, the guides'
+// samples and the documentation, which start/page-server.ts builds on their first visit.
 
 import { type FSWatcher, readdirSync, watch } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
 import { dist, root } from './paths.ts'
-import { sourceConfig, workerBundle } from './source-edge.ts'
+import { type SourceConfig, sourceConfig, workerBundle } from './source-edge.ts'
 import { startPageServer } from './start/page-server.ts'
 
 /** An edge that is listening answers within a second, unless it is stuck. */
@@ -35,6 +35,9 @@ import * as features from './workers/features.ts'
 import { edgeWith } from './workers/mounted-edge.ts'
 import { withPages } from './scripts/start/worker.ts'
 export default withPages(edgeWith(features)())`
+
+/** The rooms that the agreement guide lists. The settings files can override them. */
+const GUIDE_VARS = { AGREEMENT_ROOMS: 'vote-*, board', AGREEMENT_PASSWORD_ROOMS: 'club-*' }
 
 function fail(problem: string): never {
   process.stderr.write(`${problem}\n`)
@@ -92,20 +95,34 @@ async function buildAssets(): Promise<void> {
   writeDashboardAssets(ASSETS_FOLDER, files)
 }
 
+/** wrangler.toml holds the safe production defaults, so the permissive local values are set here. */
+function localConfig(extraVars: Readonly<Record<string, string>> = {}): SourceConfig {
+  const config = sourceConfig()
+  ensureDevVars(root)
+
+  const chosen = { ...GUIDE_VARS, ...config.vars, ...readDevVars(root) }
+  const fixed = { FEATURES: '*', NETWORKS: '*', PAGE_SERVER: pageServer }
+  return { ...config, vars: { ...chosen, ...fixed, ...extraVars } }
+}
+
+/** This edge runs until the process exits, and does not restart after a change. */
+async function startExtraEdge(vars: Readonly<Record<string, string>>): Promise<string> {
+  const modules = await buildWorker()
+  const edge = await startMiniflare({ config: localConfig(vars), modules, handlesSignals: true })
+
+  return `http://127.0.0.1:${edge.port}`
+}
+
 /** Builds the edge and replaces the running one, which keeps running if the build fails. */
 async function startEdge(): Promise<void> {
   const [modules] = await Promise.all([buildWorker(), buildAssets()])
-  const config = sourceConfig()
-
-  // wrangler.toml holds the safe production defaults, so the permissive local values are set here.
-  ensureDevVars(root)
-  const vars = { ...config.vars, ...readDevVars(root), FEATURES: '*', NETWORKS: '*' }
+  const config = localConfig()
 
   await running?.stop()
   running = undefined
 
   running = await startMiniflare({
-    config: { ...config, vars: { ...vars, PAGE_SERVER: pageServer } },
+    config,
     modules,
     assetsFolder: ASSETS_FOLDER,
     port,
@@ -190,7 +207,7 @@ function watchSources(onChange: () => void): readonly FSWatcher[] {
 
 const port = await findPort()
 const address = `http://localhost:${port}`
-const pageServer = await startPageServer(PAGES_FOLDER)
+const pageServer = await startPageServer(PAGES_FOLDER, startExtraEdge)
 const starts = new SerialQueue()
 let running: RunningWorker | undefined
 
@@ -207,6 +224,7 @@ process.stdout.write(
   `Waypost is running at ${address}\n\n` +
     `  dashboard   ${address}/\n` +
     `  examples    ${address}/examples/\n` +
+    `  samples     ${address}/samples/\n` +
     `  docs        ${address}/docs/\n` +
     `  HTTP API    ${address}/api.html\n` +
     `  health      ${address}/health\n` +

@@ -1,4 +1,4 @@
-// Answers the requests below /docs and /examples, which the Worker of `npm start` passes on.
+// Answers the requests below /docs, /examples and /samples, which `npm start`'s Worker passes on.
 //
 // Building everything would delay the start, so each part is built on its first visit, behind a
 // progress page. It is built again when one of its pages is loaded after its sources have changed.
@@ -7,14 +7,17 @@
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { extname, join, normalize } from 'node:path'
+import { text } from 'node:stream/consumers'
+import type { Hono } from 'hono'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { root } from '../paths.ts'
 import { type Example, GALLERY } from './examples.ts'
 import { Job, type JobCommand } from './job.ts'
 import { failurePage, galleryPage, progressPage } from './pages.ts'
+import type { StartExtraEdge } from './samples/app.ts'
 
 /** The documentation, or one example. */
 interface Part {
@@ -51,12 +54,31 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
 }
 
 /** Starts the server on a free loopback port, and resolves to its origin. */
-export async function startPageServer(folder: string): Promise<string> {
+export async function startPageServer(folder: string, startExtraEdge: StartExtraEdge): Promise<string> {
   const site = new Site(folder)
+  let samples: Promise<Hono> | undefined
 
-  const server = createServer(({ method = 'GET', url = '/' }, response) => {
+  async function reply(request: IncomingMessage): Promise<Reply> {
+    const { method = 'GET', url = '/' } = request
+    if (!url.startsWith('/samples')) {
+      return site.reply(method, url)
+    }
+
+    samples ??= import('./samples/app.ts').then(({ samplesApp }) => samplesApp(startExtraEdge))
+    const app = await samples
+    const response = await app.request(url, {
+      method,
+      headers: { 'Content-Type': request.headers['content-type'] ?? '' },
+      body: method === 'POST' ? await text(request) : null,
+    })
+
+    const headers = Object.fromEntries(response.headers)
+    return { status: response.status, headers, body: await response.bytes() }
+  }
+
+  const server = createServer(async (request, response) => {
     try {
-      const { status, headers, body } = site.reply(method, url)
+      const { status, headers, body } = await reply(request)
       response.writeHead(status, { 'Cache-Control': 'no-store', ...headers }).end(body)
     } catch (error) {
       response.writeHead(500, { 'Content-Type': 'text/plain' }).end(String(error))

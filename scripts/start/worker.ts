@@ -1,5 +1,5 @@
-// Adds the examples and the documentation to the Worker of `npm start`. This file runs in that
-// Worker.
+// Adds the examples, the samples and the documentation to the Worker of `npm start`. This file runs
+// in that Worker.
 
 interface Env {
   /** The origin of page-server.ts. */
@@ -10,7 +10,7 @@ interface Handler {
   fetch(request: Request, env: Env, context: unknown): Promise<Response>
 }
 
-const PAGES_PATH = /^\/(docs|examples)(\/|$)/
+const PAGES_PATH = /^\/(docs|examples|samples)(\/|$)/
 
 export function withPages(edge: Handler): Handler {
   return {
@@ -20,7 +20,7 @@ export function withPages(edge: Handler): Handler {
         return edge.fetch(request, env, context)
       }
 
-      return fetch(env.PAGE_SERVER + pathname, { method: request.method, redirect: 'manual' })
+      return fetch(env.PAGE_SERVER + pathname, new Request(request, { redirect: 'manual' }))
     },
   }
 }
