@@ -128,7 +128,7 @@ function PlaygroundUnavailable({ isVisible }: { isVisible: boolean }) {
 
 // ---- the header ---------------------------------------------------------------------------------
 
-/** Only `npm start` serves the examples and the docs. */
+/** Only `npm start` serves the examples, the samples and the docs. */
 const IS_CHECKOUT = document.documentElement.hasAttribute('data-checkout')
 
 interface Navigation {
@@ -171,6 +171,7 @@ function Resources() {
   return (
     <nav class="resources" aria-label="Resources">
       {IS_CHECKOUT && <a href="examples/">Examples</a>}
+      {IS_CHECKOUT && <a href="samples/">Samples</a>}
       {IS_CHECKOUT && <a href="docs/">Docs</a>}
       <a href="api.html">HTTP API</a>
     </nav>

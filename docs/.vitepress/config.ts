@@ -14,7 +14,7 @@ const base = `${(process.env.DOCS_BASE ?? '').replace(/\/$/, '')}/`
  * The first sections of the sidebar start out open. VitePress also opens the one with the current
  * page.
  */
-const OPEN_SECTIONS = 3
+const OPEN_SECTIONS = 4
 
 const isReference = ({ text }: { text: string }) => text === 'Reference'
 
@@ -39,6 +39,15 @@ function configureMarkdown(markdown: MarkdownRenderer): void {
     }
 
     return fence?.(tokens, index, ...rest) ?? ''
+  }
+
+  // The theme lays out the designs' tables as lists, because their cells are whole paragraphs.
+  const { table_open: openTable } = rules
+  rules.table_open = (tokens, index, ...rest) => {
+    const [, secondHeading] = tokens.slice(index).filter(({ type }) => type === 'inline')
+    const listsSystems = secondHeading?.content === 'in the designs'
+
+    return listsSystems ? '<table class="systems">' : (openTable?.(tokens, index, ...rest) ?? '')
   }
 
   // The pages are plain Markdown, so Vue must not evaluate double braces in them.
@@ -88,6 +97,7 @@ export default defineConfig({
       },
       { text: 'Reference', link: '/reference/waypost', activeMatch: '^/reference/' },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
+      { text: 'Designs', link: '/original-designs' },
       { text: 'Changelog', link: '/project/changelog' },
     ],
     sidebar: {

@@ -54,7 +54,10 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
 }
 
 /** Starts the server on a free loopback port, and resolves to its origin. */
-export async function startPageServer(folder: string, startExtraEdge: StartExtraEdge): Promise<string> {
+export async function startPageServer(
+  folder: string,
+  startExtraEdge: StartExtraEdge,
+): Promise<string> {
   const site = new Site(folder)
   let samples: Promise<Hono> | undefined
 

@@ -18,6 +18,7 @@ const STYLE = `
   .gallery li { gap: 0.3rem }
   .gallery img { width: 100%; aspect-ratio: 27 / 17; margin-bottom: 0.4rem; border-radius: 6px }
   .gallery h3 a { display: grid; text-decoration: none }
+  body:has(.peers) { max-width: 110rem }
   .top nav { flex-wrap: wrap }
   .actions { display: flex; align-items: center; gap: 1rem }
   .peers { display: grid; gap: 1rem; grid-template-columns: repeat(auto-fit, minmax(min(28rem, 100%), 1fr)) }

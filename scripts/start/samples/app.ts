@@ -3,18 +3,22 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { transform } from 'esbuild'
 import { Hono } from 'hono'
 import { html } from 'hono/html'
 import { newSecret } from '../../../cli/dev-vars.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
 import { page } from '../pages.ts'
-import { bundleProgram } from './bundle.ts'
+import { ProgramBundler } from './bundle.ts'
 import { programsOf, readGuide, SAMPLES } from './programs.ts'
 
 /** Starts a further edge with these settings and temporary state, and resolves to its URL. */
 export type StartExtraEdge = (vars: Readonly<Record<string, string>>) => Promise<string>
 
 const SCRIPT = { 'Content-Type': 'text/javascript; charset=utf-8' }
+
+/** Room in an editor for lines that wrap. */
+const SPARE_ROWS = 4
 
 export function samplesApp(startExtraEdge: StartExtraEdge) {
   const app = new Hono({ strict: false }).basePath('/samples')
@@ -25,14 +29,16 @@ export function samplesApp(startExtraEdge: StartExtraEdge) {
     c.req.header('Content-Type') === 'application/json' ? next() : c.body(null, 415),
   )
 
-  app.post('/bundle', async (c) => c.text(await bundleProgram((await c.req.json()).code)))
+  const bundler = new ProgramBundler()
+  app.post('/bundle', async (c) => c.text(await bundler.bundle((await c.req.json()).code)))
   app.get('/tasks.js', async (c) => {
     const [tasks = ''] = readGuide('compute').blocks
-    return c.body(await bundleProgram(tasks), 200, SCRIPT)
+    return c.body(await bundler.bundle(tasks), 200, SCRIPT)
   })
   app.get('/runner.js', async (c) => {
-    const runner = readFileSync(join(import.meta.dirname, 'runner.ts'), 'utf8')
-    return c.body(await bundleProgram(runner), 200, SCRIPT)
+    const source = readFileSync(join(import.meta.dirname, 'runner.ts'), 'utf8')
+    const { code } = await transform(source, { loader: 'ts' })
+    return c.body(code, 200, SCRIPT)
   })
 
   // Logins need a closed edge, and the main one has to stay open for everything else.
@@ -83,12 +89,12 @@ function listPage(): string {
 
 function samplePage(name: string, programs: Record<string, string>, note = ''): string {
   const noteParts = note.split('`').map((text, i) => (i % 2 ? html`<code>${text}</code>` : text))
-  const rows = Math.max(...Object.values(programs).map((code) => code.split('\n').length)) + 1
+  const rows = Math.max(...Object.values(programs).map((code) => code.split('\n').length))
 
   const panes = Object.entries(programs).map(
     ([peer, code]) => html`<section class="panel peer" aria-label="${peer}">
       <h3><label for="${peer}">${peer}</label></h3>
-      <textarea id="${peer}" rows="${rows}" wrap="off" spellcheck="false">${code}</textarea>
+      <textarea id="${peer}" rows="${rows + SPARE_ROWS}" spellcheck="false">${code}</textarea>
       <div class="output"></div>
     </section>`,
   )

@@ -121,7 +121,12 @@ export function readGuide(name: string): { title: string; blocks: readonly strin
   return { title: headingsOf(markdown)[0] ?? name, blocks: blocks.map(([, code = '']) => code) }
 }
 
-const OTHER_NAME: Readonly<Record<string, string>> = { ada: 'bob', Ada: 'Bob', bob: 'ada', Bob: 'Ada' }
+const OTHER_NAME: Readonly<Record<string, string>> = {
+  ada: 'bob',
+  Ada: 'Bob',
+  bob: 'ada',
+  Bob: 'Ada',
+}
 
 /** Returns the program of each peer, by the peer's name. */
 export function programsOf(name: string, { block = 0, ada, bob }: Sample): Record<string, string> {

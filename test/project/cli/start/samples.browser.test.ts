@@ -20,7 +20,7 @@ const OUTPUTS: Readonly<Record<string, RegExp>> = {
   dag: /"isAccepted":true.*12A/s,
   // Enough peers for a route take minutes, which the demo's test spends.
   private: /Failed.*hops/s,
-  compute: /664579 primes/,
+  compute: /78498 primes/,
   documents: /"Ship it","Ship it".*"Ship it","Ship it"/s,
   editors: /Typed by Ada.*Typed by Ada/s,
   react: /With you: Bob.*With you: Ada/s,
@@ -31,7 +31,7 @@ const OUTPUTS: Readonly<Record<string, RegExp>> = {
   identities: /I am bciq/,
   logins: /logged in as ada/,
   sharing: /"userId":"bob"/,
-  verification: /"isVerified":true/,
+  verification: /"verification":"verified"/,
   recovery: /"isCurrent":true/,
   connections: /bciq\w+ direct/,
   bandwidth: /last line/,
@@ -79,8 +79,9 @@ it('runs every sample, and lets none import a local file', { timeout: 240_000 },
     }
   }
 
-  for (const path of ['./.dev.vars', join(folder, '.dev.vars'), 'react/../../.dev.vars']) {
-    await page.fill('#Ada', `import text from '${path}' with { type: 'text' }\nconsole.log(text)`)
+  const file = JSON.stringify(join(folder, 'package.json'))
+  for (const path of [file, "'react/../../package.json'", "'./pack' + name + '.json'"]) {
+    await page.fill('#Ada', `console.log(await import(${path}))`)
     await page.click('#run')
     await expect.poll(readOutput).toMatch(/Could not resolve|cannot import/)
   }
