@@ -41,14 +41,27 @@ function configureMarkdown(markdown: MarkdownRenderer): void {
     return fence?.(tokens, index, ...rest) ?? ''
   }
 
-  // The theme lays out the designs' tables as lists, because their cells are whole paragraphs.
-  const { table_open: openTable } = rules
-  rules.table_open = (tokens, index, ...rest) => {
-    const [, secondHeading] = tokens.slice(index).filter(({ type }) => type === 'inline')
-    const listsSystems = secondHeading?.content === 'in the designs'
+  // The designs' tables have whole paragraphs in their cells, so the theme stacks those. For that,
+  // each cell needs the heading of its column.
+  markdown.core.ruler.push('column-names', ({ tokens, env }) => {
+    if (env.relativePath !== 'original-designs.md') {
+      return
+    }
 
-    return listsSystems ? '<table class="systems">' : (openTable?.(tokens, index, ...rest) ?? '')
-  }
+    let headings: string[] = []
+    let cells = 0
+
+    for (const [index, token] of tokens.entries()) {
+      if (token.type === 'table_open') {
+        headings = []
+        cells = 0
+      } else if (token.type === 'th_open') {
+        headings.push(tokens[index + 1].content)
+      } else if (token.type === 'td_open') {
+        token.attrSet('data-column', headings[cells++ % headings.length])
+      }
+    }
+  })
 
   // The pages are plain Markdown, so Vue must not evaluate double braces in them.
   for (const name of ['text', 'code_inline']) {
@@ -78,6 +91,8 @@ export default defineConfig({
   cacheDir: '.vitepress/node_modules/.cache',
   // Without this, every page would embed the sidebar and the list of all pages.
   metaChunk: true,
+  // Some pages link to what `npm start` serves.
+  ignoreDeadLinks: 'localhostLinks',
   head: [['link', { rel: 'icon', href: `${base}icon.svg` }]],
   markdown: {
     anchor: { slugify: slugOf },
@@ -98,7 +113,6 @@ export default defineConfig({
       { text: 'Reference', link: '/reference/waypost', activeMatch: '^/reference/' },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
       { text: 'Designs', link: '/original-designs' },
-      { text: 'Changelog', link: '/project/changelog' },
     ],
     sidebar: {
       '/': sidebar.map((section, index) => ({ ...section, collapsed: index >= OPEN_SECTIONS })),
