@@ -9,7 +9,7 @@ import { html } from 'hono/html'
 import { newSecret } from '../../../cli/dev-vars.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
 import { page } from '../pages.ts'
-import { ProgramBundler } from './bundle.ts'
+import { bundleProgram } from './bundle.ts'
 import { programsOf, readGuide, SAMPLES } from './programs.ts'
 
 /** Starts a further edge with these settings and temporary state, and resolves to its URL. */
@@ -29,11 +29,10 @@ export function samplesApp(startExtraEdge: StartExtraEdge) {
     c.req.header('Content-Type') === 'application/json' ? next() : c.body(null, 415),
   )
 
-  const bundler = new ProgramBundler()
-  app.post('/bundle', async (c) => c.text(await bundler.bundle((await c.req.json()).code)))
+  app.post('/bundle', async (c) => c.text(await bundleProgram((await c.req.json()).code)))
   app.get('/tasks.js', async (c) => {
     const [tasks = ''] = readGuide('compute').blocks
-    return c.body(await bundler.bundle(tasks), 200, SCRIPT)
+    return c.body(await bundleProgram(tasks), 200, SCRIPT)
   })
   app.get('/runner.js', async (c) => {
     const source = readFileSync(join(import.meta.dirname, 'runner.ts'), 'utf8')

@@ -4,8 +4,7 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { context, type PluginBuild } from 'esbuild'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { build, type Plugin } from 'esbuild'
 import { resolveToSource } from '../../package-sources.ts'
 import { root } from '../../paths.ts'
 
@@ -14,60 +13,50 @@ const EDITORS_FOLDER = join(root, 'test/features/documents/editors')
 const EDITOR_PACKAGE = /^(?:@(?:tiptap|codemirror)\/[\w-]+|y-codemirror\.next)$/
 const ROOT_PACKAGE = /^(?:react|react-dom|yjs|zod)(?:\/[\w-]+)?$/
 
-const PROGRAM = 'program'
-
-/** Bundles one program at a time. Only the first has to wait until the client is parsed. */
-export class ProgramBundler {
-  readonly #queue = new SerialQueue()
-  #code = ''
-  #installing: Promise<unknown> | undefined
-
-  readonly #context = context({
-    entryPoints: [PROGRAM],
+export async function bundleProgram(code: string): Promise<string> {
+  const { outputFiles } = await build({
+    // Without `resolveDir`, esbuild does not expand an import with a computed path into files.
+    stdin: { contents: code, loader: 'tsx' },
     absWorkingDir: root,
     bundle: true,
     format: 'esm',
     target: 'es2024',
     jsx: 'automatic',
     external: ['node:*'],
-    plugins: [{ name: PROGRAM, setup: (build) => this.#setUp(build) }],
+    plugins: [guidePackages],
     logLevel: 'silent',
     write: false,
   })
 
-  bundle(code: string): Promise<string> {
-    return this.#queue.run(async () => {
-      this.#code = code
-      this.#installing = undefined
+  return outputFiles.map(({ text }) => text).join('')
+}
 
-      const { outputFiles } = await (await this.#context).rebuild()
-      return outputFiles.map(({ text }) => text).join('')
-    })
-  }
+const guidePackages: Plugin = {
+  name: 'guide-packages',
+  setup({ onResolve, resolve }) {
+    let installing: Promise<unknown> | undefined
 
-  #setUp({ onLoad, onResolve, resolve }: PluginBuild): void {
-    const inProgram = { filter: /./, namespace: PROGRAM }
+    // A relative import cannot be resolved from the program, so only the others need a check.
+    onResolve({ filter: /^[^.]/ }, async ({ importer, path, kind }) => {
+      if (importer !== '<stdin>') {
+        return undefined
+      }
 
-    // Without `resolveDir`, esbuild does not expand an import with a computed path into files.
-    onResolve({ filter: /^program$/ }, () => ({ path: 'line', namespace: PROGRAM }))
-    onLoad(inProgram, () => ({ contents: this.#code, loader: 'tsx' }))
-
-    onResolve(inProgram, async ({ path, kind }) => {
       const source = resolveToSource(path)
       if (source !== undefined) {
         return { path: source }
       }
 
       if (EDITOR_PACKAGE.test(path)) {
-        this.#installing ??= installEditors()
-        await this.#installing
+        installing ??= installEditors()
+        await installing
       } else if (!ROOT_PACKAGE.test(path)) {
         return { errors: [{ text: `A sample cannot import '${path}'.` }] }
       }
 
       return resolve(path, { kind, resolveDir: EDITORS_FOLDER })
     })
-  }
+  },
 }
 
 /** Installing blocks its process, so it gets one of its own. */

@@ -63,7 +63,9 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     bob: (code) => [WITH_BOB, before('seats.append', code)],
   },
   private: {
-    note: 'First run `npm run onion-peers` in a second terminal, and copy the address that it prints.',
+    note:
+      'Run `npm run onion-peers` in a second terminal, and copy the address that it prints. ' +
+      'Then press Run, and paste it when asked. The answer takes a minute or two.',
     ada: (code) => [code],
   },
   compute: {

@@ -5,6 +5,7 @@ import { basename, join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../../../scripts/paths.ts'
 import { read } from '../../../../scripts/repository/repository-files.ts'
+import { bundleProgram } from '../../../../scripts/start/samples/bundle.ts'
 import { SAMPLES } from '../../../../scripts/start/samples/programs.ts'
 import { startChromium } from '../../../support/pages/browser.ts'
 import { startCopy } from './start-copy.ts'
@@ -46,8 +47,8 @@ it('has a sample for every guide, or says why not', () => {
   expect(Object.keys(OUTPUTS).sort()).toEqual(runnable)
 })
 
-it('runs every sample, and lets none import a local file', { timeout: 240_000 }, async () => {
-  const { url, folder, output } = await startCopy({
+it('runs every sample', { timeout: 240_000 }, async () => {
+  const { url, output } = await startCopy({
     devVars: 'ICE_SERVERS=[]\n',
     packageFolders: ['test/features/documents/editors'],
   })
@@ -58,11 +59,12 @@ it('runs every sample, and lets none import a local file', { timeout: 240_000 },
   page.on('dialog', (dialog) => dialog.accept())
   await expect.poll(output).toContain(`${url}/samples/`)
 
-  const readOutput = async () => {
-    const panes = await page.locator('iframe').all()
-    const texts = panes.map((pane) => pane.contentFrame().locator('body').innerText())
-    return (await Promise.all(texts)).join('\n')
-  }
+  const readOutput = () =>
+    page.evaluate(() =>
+      [...document.querySelectorAll('iframe')]
+        .map(({ contentDocument }) => contentDocument?.body?.innerText)
+        .join('\n'),
+    )
 
   for (const [name, expected] of Object.entries(OUTPUTS)) {
     await page.goto(`${url}/samples/${name}`)
@@ -78,11 +80,13 @@ it('runs every sample, and lets none import a local file', { timeout: 240_000 },
       await expect.poll(readOutput, { message: name }).not.toMatch(/Preparing|Running|Error|Failed/)
     }
   }
+})
 
-  const file = JSON.stringify(join(folder, 'package.json'))
-  for (const path of [file, "'react/../../package.json'", "'./pack' + name + '.json'"]) {
-    await page.fill('#Ada', `console.log(await import(${path}))`)
-    await page.click('#run')
-    await expect.poll(readOutput).toMatch(/Could not resolve|cannot import/)
-  }
+it.each([
+  "'./package.json'",
+  JSON.stringify(join(root, 'package.json')),
+  "'react/../../package.json'",
+  "'./pack' + name + '.json'",
+])('does not let a program import the local file %s', async (path) => {
+  await expect(bundleProgram(`import(${path})`)).rejects.toThrow(/Could not resolve|cannot import/)
 })
