@@ -91,7 +91,7 @@ try {
 
   console.log(`\n  dashboard    ${dashboard}\n  admin token  ${network.adminToken}\n`)
   console.log(
-    'The edge runs in Miniflare. All peers run in this process, each with its own keys and sockets.',
+    'The edge runs in Miniflare. The peers run in Node, each with its own keys and sockets.',
   )
 
   if (options.open) {

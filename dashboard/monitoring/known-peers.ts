@@ -9,6 +9,8 @@ export interface KnownPeer {
   readonly tier?: Tier
   /** Gives the peer a halo in the graph. */
   readonly isHighlighted?: boolean
+  /** The name of the peer to which the graph draws an arrow from this one. */
+  readonly pointsTo?: string | undefined
 }
 
 /** Keyed by peer id. */

@@ -6,7 +6,7 @@
 // The topology is reloaded when the health shows a change, and all data is reloaded on every fourth
 // poll. That adds up to at most 330 requests an hour.
 
-import type { FC } from 'hono/jsx/dom'
+import { type FC, useState } from 'hono/jsx/dom'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import * as featurePanels from '../features.ts'
 import type { PageProps } from '../router.ts'
@@ -27,12 +27,13 @@ const FEATURE_PANELS = Object.entries<FC<PollingProps>>(featurePanels)
 
 /** The subpath names the network, as in `#network/shop`. */
 export function Page({ subpath, isVisible }: PageProps) {
-  const network = parseNetwork(subpath)
+  const [tourNetwork, setTourNetwork] = useState<string | undefined>(undefined)
+  const network = tourNetwork ?? parseNetwork(subpath)
 
   return (
     <div class="page">
       {HAS_TOUR ? (
-        <TourPanel />
+        <TourPanel onNetwork={setTourNetwork} />
       ) : (
         <div class="page-head">
           <h2>Network</h2>

@@ -8,7 +8,8 @@ import type { TourState, TourStep } from './state.ts'
 
 export const HAS_TOUR = new URLSearchParams(location.search).has('tour')
 
-export function TourPanel() {
+/** `onNetwork` is told which network the shown step is about. */
+export function TourPanel({ onNetwork }: { onNetwork(network: string | undefined): void }) {
   const { steps, peers, isConnected } = useTour()
 
   // The caption follows the tour, unless the visitor has chosen another step.
@@ -24,10 +25,16 @@ export function TourPanel() {
     // The graph learns the peers' names, and which of them the shown step is about.
     const described = peers.map((peer) => [
       peer.id,
-      { ...peer, isHighlighted: step?.highlighted.includes(peer.name) },
+      {
+        ...peer,
+        isHighlighted: step?.highlighted.includes(peer.name),
+        pointsTo: step?.route?.find((_, index, route) => route[index - 1] === peer.name),
+      },
     ])
     addKnownPeers(Object.fromEntries(described))
   }, [peers, step])
+
+  useLayoutEffect(() => onNetwork(step?.network), [step?.network])
 
   return (
     <section class="panel tour" aria-label="Tour">

@@ -11,6 +11,8 @@ export interface TourPeer {
 export interface TourStep {
   readonly title: string
   readonly story: string
+  /** The network that the graph shows for this step, unless it is the default one. */
+  readonly network?: string | undefined
   state: 'waiting' | 'running' | 'passed'
   /** The statements that have been checked so far. */
   readonly checks: string[]
@@ -18,6 +20,8 @@ export interface TourStep {
   pending?: { readonly statement: string; readonly done: number; readonly total: number }
   /** The names of the peers that the step is about. */
   highlighted: readonly string[]
+  /** The names of the peers that a message has passed, in order. */
+  route?: readonly string[]
 }
 
 export interface TourState {

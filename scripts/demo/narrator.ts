@@ -21,10 +21,11 @@ export class Narrator {
   readonly #startMs = performance.now()
   #index = -1
 
-  constructor(steps: readonly { title: string; story: string }[], hasPauses: boolean) {
-    this.steps = steps.map(({ title, story }) => ({
+  constructor(steps: readonly Pick<TourStep, 'title' | 'story' | 'network'>[], hasPauses: boolean) {
+    this.steps = steps.map(({ title, story, network }) => ({
       title,
       story,
+      network,
       state: 'waiting',
       checks: [],
       highlighted: [],
@@ -59,6 +60,12 @@ export class Narrator {
   /** Marks the peers that this step is about in the dashboard's graph. */
   highlight(peers: readonly { name: string }[]): void {
     this.#step.highlighted = peers.map(({ name }) => name)
+  }
+
+  /** Draws arrows from each of these peers to the next in the dashboard's graph. */
+  showRoute(names: readonly string[]): void {
+    this.#step.highlighted = names
+    this.#step.route = names
   }
 
   /** Prints a statement if it is true, and fails the tour otherwise. */

@@ -16,6 +16,7 @@ import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import type { Tier, TourPeer } from '../../dashboard/tour/state.ts'
 import { DEADLINE_MS } from './narrator.ts'
+import { ONION_NETWORK, type OnionProcess, startOnionProcess } from './onion.ts'
 
 /** Options for calls whose default timeout of 30 s may be too short on a busy machine. */
 export const PATIENT = { timeoutMs: DEADLINE_MS }
@@ -69,6 +70,8 @@ export class Network {
   /** The name of every client that has connected. The edge knows only their ids. */
   readonly names: TourPeer[] = []
   readonly port: number
+  /** The peers of the last step, which start together with the edge. */
+  onionProcess: OnionProcess | undefined
   readonly #passSecret = newSecret()
   readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-demo-'))
   readonly #clients: ReadyWaypost[] = []
@@ -92,6 +95,7 @@ export class Network {
       PASS_SECRET: this.#passSecret,
       ADMIN_TOKEN: this.adminToken,
       FEATURES: '*',
+      NETWORKS: `default,${ONION_NETWORK}`,
       AGREEMENT_ROOMS: 'servers',
       // The dashboard shows the network without a token, and is a few seconds behind it instead of
       // a few minutes.
@@ -108,6 +112,7 @@ export class Network {
       name: 'demo',
       vars,
     })
+    this.onionProcess ??= startOnionProcess(this.url)
   }
 
   /** Ends the edge's process with SIGKILL, so that it cannot warn anyone. */
@@ -209,6 +214,7 @@ export class Network {
   async close(): Promise<void> {
     clearInterval(this.#talking)
     this.#talking = undefined
+    await this.onionProcess?.close()
     await Promise.race([
       Promise.allSettled(this.#clients.map((each) => each.close())),
       sleep(CLOSE_MS_MAX),

@@ -25,10 +25,12 @@ import {
   reportOf,
   TIERS,
 } from './network.ts'
+import { onion } from './onion.ts'
 
-interface Step {
+export interface Step {
   readonly title: string
   readonly story: string
+  readonly network?: string
   run(network: Network, narrator: Narrator): Promise<void>
 }
 
@@ -503,4 +505,5 @@ export const TOUR: readonly Step[] = [
   clusters,
   outage,
   balancing,
+  onion,
 ]

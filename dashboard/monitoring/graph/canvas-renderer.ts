@@ -86,6 +86,7 @@ export function draw(drawing: Drawing): void {
   drawHulls(drawing)
   drawLinks(drawing)
   drawHalos(drawing)
+  drawArrows(drawing)
   drawPeers(drawing)
 
   if (emphasis.peer !== undefined) {
@@ -205,6 +206,38 @@ function drawHalos({ context, scene, view, palette }: Drawing): void {
   }
 }
 
+/** Draws the route that a step of the tour has traced. The edge knows no routes. */
+function drawArrows({ context, scene, view, palette }: Drawing): void {
+  const { topology, positions } = scene
+  const headSize = 1.5 * radiusAt(view.scale)
+
+  context.strokeStyle = palette.ink
+  context.lineWidth = 2.5 / view.scale
+
+  for (const [index, { pointsTo }] of topology.peers.entries()) {
+    const target = pointsTo ? topology.peers.findIndex(({ name }) => name === pointsTo) : -1
+    if (target < 0) {
+      continue
+    }
+
+    const [fromX, fromY] = peerPosition(positions, index)
+    const [toX, toY] = peerPosition(positions, target)
+    const tipX = Math.hypot(toX - fromX, toY - fromY) - headSize
+
+    context.save()
+    context.translate(fromX, fromY)
+    context.rotate(Math.atan2(toY - fromY, toX - fromX))
+    context.beginPath()
+    context.moveTo(0, 0)
+    context.lineTo(tipX, 0)
+    context.moveTo(tipX - headSize, -headSize / 2)
+    context.lineTo(tipX, 0)
+    context.lineTo(tipX - headSize, headSize / 2)
+    context.stroke()
+    context.restore()
+  }
+}
+
 function drawPeers({ context, scene, view, emphasis, palette }: Drawing): void {
   const { positions, peersByGroup } = scene
   const radius = radiusAt(view.scale)
@@ -304,15 +337,16 @@ function drawLabels({ context, scene, view, emphasis, palette }: Drawing): void 
   }
 
   // A label is skipped if it would overlap an earlier one, so we write the most important first:
-  // the highlighted peer, then the named peers, and then the rooms' outlines (`hulls`).
+  // the highlighted peers, then the named peers, and then the rooms' outlines (`hulls`).
   if (emphasis.peer !== undefined) {
     writePeer(emphasis.peer)
   }
 
-  for (const [index, { name }] of topology.peers.entries()) {
-    if (name !== undefined) {
-      writePeer(index)
-    }
+  const named = [...topology.peers.entries()].filter(([, { name }]) => name !== undefined)
+  const withHalo = named.filter(([, { isHighlighted }]) => isHighlighted)
+
+  for (const [index] of [...withHalo, ...named]) {
+    writePeer(index)
   }
 
   for (const { label, x, top } of hulls) {

@@ -48,6 +48,7 @@ it(
       output.includes('Stop with Ctrl-C') || demo.exitCode !== null || demo.signalCode !== null
     await expect.poll(hasEnded, { timeout: TOUR_MS_MAX }).toBe(true)
     expect(/All \d+ steps passed/.test(output), output).toBe(true)
+    expect(output).not.toMatch(/Error: the edge blocks this peer/)
 
     const get = (path: string) => fetch(`http://localhost:${port}${path}`)
     expect(await (await get('/')).text()).toContain('<title>Waypost')
@@ -61,6 +62,7 @@ it(
     const { steps, peers } = JSON.parse(line.replace('data: ', '')) as TourState
     expect(new Set(steps.map(({ state }) => state))).toEqual(new Set(['passed']))
     expect(peers).toContainEqual({ id: expect.any(String), name: 'phone-16', tier: 'phone' })
+    expect(steps.at(-1)?.route?.join()).toMatch(/^Ada,entry-\d,middle-\d,delivery-\d,Bob$/)
 
     demo.kill('SIGINT')
     expect(await exited, output).toEqual([0, null])

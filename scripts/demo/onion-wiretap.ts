@@ -1,0 +1,125 @@
+// Finds out what the hops of an onion route can learn. A wiretap does what a curious operator could
+// do on their own computer: it keeps the peer's keys and incoming cells, and decrypts all that it
+// can. The demo can follow a message only because it runs every hop. Ordinary clients record
+// nothing of this, and none of it reaches the edge.
+
+import { getFeatureHost } from '../../client/core/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
+import type { KemKeyPair, Suite } from '../../protocol/core/crypto/suite.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { openBox } from '../../protocol/experimental/private/crypto/boxes.ts'
+import { openPrivateEnvelope } from '../../protocol/experimental/private/crypto/envelope.ts'
+import { LAYERS } from '../../protocol/experimental/private/directory.ts'
+import {
+  type Cell,
+  PRIVATE_ENVELOPE_BYTES,
+  tryDecodeRouteFrame,
+} from '../../protocol/experimental/private/frames.ts'
+
+interface Arrival {
+  readonly from: string
+  readonly cell: Cell
+  readonly frame: Buffer
+}
+
+/** What one peer can make of a cell. */
+export interface View {
+  readonly tap: Wiretap
+  readonly arrival: Arrival
+  /** The id of the link's other end, the frame, and everything that the peer's keys decrypt. */
+  readonly readable: Buffer
+  /** The innermost part that the peer can reach, which a hop passes on. */
+  readonly rest: Uint8Array
+}
+
+export class Wiretap {
+  readonly name: string
+  readonly id: string
+  /** Cells are recorded only while this is set. */
+  arrivals: Arrival[] | undefined
+  readonly #suite: Suite
+  readonly #keys: KemKeyPair[] = []
+
+  /** The client must not have opened its routes yet. */
+  constructor(name: string, waypost: ReadyWaypost) {
+    const host = getFeatureHost(waypost, 'private')
+    const { suite } = host
+    this.name = name
+    this.id = waypost.id
+    this.#suite = suite
+
+    const keyPair = async (seed: Uint8Array) => {
+      const pair = await suite.kem.keyPair(seed)
+      this.#keys.push(pair)
+      return pair
+    }
+    Object.assign(host, { suite: { ...suite, kem: { ...suite.kem, keyPair } } })
+
+    host.peers.onMessage((from, bytes) => {
+      const frame = Buffer.from(bytes)
+      const cell = tryDecodeRouteFrame(frame)
+      if (cell?.kind === 'cell') {
+        this.arrivals?.push({ from: from.id, cell, frame })
+      }
+    })
+  }
+
+  /** Tries each of the peer's keys on each layer, whether or not that layer is meant for it. */
+  async examine(arrival: Arrival): Promise<View> {
+    const { from, cell, frame } = arrival
+    const readable = [parsePeerId(from), frame]
+    let rest = cell.box
+
+    for (const layer of LAYERS) {
+      for (const key of this.#keys) {
+        const content = await openBox(this.#suite, key, layer, { tick: cell.tick, box: rest })
+
+        if (content?.kind === 'forward') {
+          rest = content.box
+          readable.push(parsePeerId(content.to), rest)
+        } else if (content?.kind === 'handOver') {
+          rest = content.envelope
+          readable.push(parsePeerId(content.mailbox), rest)
+        }
+      }
+    }
+
+    const envelope = rest.subarray(0, PRIVATE_ENVELOPE_BYTES)
+    const body = await openPrivateEnvelope(this.#suite, this.id, this.#keys, envelope)
+    if (body !== undefined) {
+      readable.push(parsePeerId(body.from.id), body.data)
+    }
+
+    return { tap: this, arrival, readable: Buffer.concat(readable), rest }
+  }
+}
+
+/**
+ * Follows the cells that `from` has sent, and returns the view of each peer on the way to the one
+ * that could read `text`. `passedOn` narrows the search to the cell with that content.
+ */
+export async function traceMessage(
+  taps: readonly Wiretap[],
+  text: string,
+  from: string,
+  passedOn: Uint8Array = new Uint8Array(),
+): Promise<View[] | undefined> {
+  const isMatch = (arrival: Arrival) =>
+    arrival.from === from &&
+    Buffer.compare(arrival.cell.box.subarray(0, passedOn.length), passedOn) === 0
+
+  for (const tap of taps) {
+    for (const arrival of tap.arrivals?.filter(isMatch) ?? []) {
+      const view = await tap.examine(arrival)
+      const later = view.readable.includes(text)
+        ? []
+        : await traceMessage(taps, text, tap.id, view.rest)
+
+      if (later !== undefined) {
+        return [view, ...later]
+      }
+    }
+  }
+
+  return undefined
+}
