@@ -34,8 +34,9 @@ export interface PrivateRoutesOptions extends CallOptions {
 }
 
 /**
- * The handle that `openPrivateRoutes()` returns. Its `state` is `online` until it closes, so
- * check `status().isReady` to find out whether messages can be sent.
+ * The handle that `openPrivateRoutes()` returns. While the network lacks hops or users, its `state`
+ * is `offline`, its `error` is `too-few-peers` with the numbers, and `send` rejects with that at
+ * once. It goes `online` by itself when there are enough.
  */
 export interface PrivateRoutes extends Handle {
   /**
@@ -52,6 +53,7 @@ export interface PrivateRoutes extends Handle {
    * Resolves to an address that lets others write to you for 30 days. With `renew`, your mailbox
    * stops accepting all earlier addresses. The default timeout is the same as for `send`.
    *
+   * @throws {WaypostError} `too-few-peers` if the network has no delivery hop.
    * @example
    * console.log(`Write to me at ${await routes.address()}`)
    */

@@ -124,9 +124,8 @@ async function startRoutes(
     links,
   }
   const hop = hopModule && new hopModule.RunningHop(context, wantedLayer)
-  resource.setState('online')
 
-  return new Routes(context, { seenMessages, hop, trustedHops, sharesAddress })
+  return new Routes(context, { resource, seenMessages, hop, trustedHops, sharesAddress })
 }
 
 /** Waits for the lock that only one tab can hold, and keeps it until the routes close. */

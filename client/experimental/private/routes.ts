@@ -8,7 +8,7 @@
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeAddress } from '../../../protocol/experimental/private/address.ts'
-import { takeCensus } from '../../../protocol/experimental/private/directory.ts'
+import { hopsIn, takeCensus } from '../../../protocol/experimental/private/directory.ts'
 import {
   type Cell,
   isCover,
@@ -16,7 +16,13 @@ import {
   tryDecodeRouteFrame,
 } from '../../../protocol/experimental/private/frames.ts'
 import { POLL_TICKS, SEND_TIMEOUT_TICKS } from '../../../protocol/experimental/private/limits.ts'
-import { type CallOptions, checkOptions, within } from '../../core/index.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type HandleEvents,
+  type Resource,
+  within,
+} from '../../core/index.ts'
 import { getEdges } from '../../core/internals.ts'
 import { AddressSharing } from './address-sharing.ts'
 import type { PrivateStatus } from './api.ts'
@@ -31,6 +37,8 @@ import { PrivateSender } from './sender.ts'
 const EVERY_TICK = 1
 
 interface RoutesSetup {
+  /** Shows our state to the application's handles. */
+  readonly resource: Resource<HandleEvents>
   readonly seenMessages: SeenMessages
   /** Undefined unless this client forwards cells for others. */
   readonly hop: RunningHop | undefined
@@ -80,6 +88,17 @@ export class Routes {
     clock.every(POLL_TICKS, () => this.#mailbox.sync())
     clock.every(EVERY_TICK, () => ownAddress.saveHopRanking(this.#sender.hopRanking))
     clock.every(EVERY_TICK, () => this.#updateAddress())
+    clock.every(EVERY_TICK, () => this.#updateState(setup.resource))
+    this.#updateState(setup.resource)
+  }
+
+  #updateState(resource: Resource<HandleEvents>): void {
+    const { obstacle } = this.#sender
+    const state = obstacle === undefined ? 'online' : 'offline'
+
+    if (state !== resource.state || obstacle?.message !== resource.error?.message) {
+      resource.setState(state, obstacle)
+    }
   }
 
   status(): PrivateStatus {
@@ -113,6 +132,11 @@ export class Routes {
       const address = this.#context.ownAddress.current
       if (address !== undefined && this.#mailbox.isAccessKeySet(address.accessKey)) {
         return toBase64url(encodeAddress(address))
+      }
+
+      // An address needs only a delivery hop, so it is available before there are enough users.
+      if (hopsIn(this.#context.directory.usableHops(), 'delivery').length === 0) {
+        this.#sender.throwIfTooFewPeers()
       }
 
       await this.#nextAddressUpdate.promise

@@ -33,8 +33,8 @@ import type {
 } from '../../../protocol/experimental/private/sender/types.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
+import { findObstacle, noResponseError } from './errors.ts'
 import { CellSealer, type PrivateItem } from './seal-cell.ts'
-import { explainTimeout } from './timeout-error.ts'
 
 /** We discard an unsent receipt after this long, when its peer has turned to our mailbox. */
 const RECEIPT_LIFETIME_TICKS = 2 * RETRY_TICKS
@@ -103,11 +103,22 @@ export class PrivateSender {
     return this.#machine.ranking
   }
 
+  /** What the network lacks at present, if anything. */
+  get obstacle(): WaypostError | undefined {
+    return findObstacle(this.#context.directory, this.#trustedHops)
+  }
+
+  /** An unreachable edge is no reason to give up, because direct links still carry our cells. */
+  throwIfTooFewPeers(): void {
+    const { obstacle } = this
+    if (obstacle?.code === 'too-few-peers') {
+      throw obstacle
+    }
+  }
+
   /** Returns an error that explains why a call timed out. */
   timeoutError(method: string): WaypostError {
-    const lacksTrustedEntryHop =
-      this.#trustedHops.length > 0 && this.#machine.hopAt('entry') === undefined
-    return explainTimeout(method, { directory: this.#context.directory, lacksTrustedEntryHop })
+    return this.obstacle ?? noResponseError(method)
   }
 
   // ---- queueing and confirming ------------------------------------------------------------------
@@ -119,6 +130,11 @@ export class PrivateSender {
   async send(content: PrivateItem, limits: CallOptions): Promise<Via> {
     const { clock, closed } = this.#context
     const { timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = limits
+
+    // A reply has no caller who could try again, so it waits for the network to recover.
+    if (content.kind === 'message') {
+      this.throwIfTooFewPeers()
+    }
 
     if (this.#unconfirmed.size >= PRIVATE_OUTBOX_MAX) {
       throw new WaypostError(

@@ -54,17 +54,20 @@ it('refuses to send when there are too few users, instead of taking a less priva
   timeout: 250_000,
 }, async () => {
   const [ada, bob] = peers as [PrivatePeer, PrivatePeer]
+  await until(() => expect(bob.routes.status().hops).toBe(9))
   const to = await bob.routes.address(PATIENT)
   await until(() =>
     expect(ada.routes.status()).toMatchObject({ hops: 9, users: 9, isReady: false }),
   )
-  await expect(ada.tips.send('too early', { to, timeoutMs: 4_000 })).rejects.toMatchObject({
+  await expect(ada.tips.send('too early', { to, timeoutMs: Infinity })).rejects.toMatchObject({
     code: 'too-few-peers',
     message: expect.stringMatching(
       /^Private routes need 9 hops and 20 users, but the network has 9 and \d$/,
     ),
-    hint: 'Set `hop: true` on computers that stay online.',
+    hint: expect.stringContaining('counts as a user'),
   })
+  await until(() => expect(ada.routes.error?.message).toMatch(/has 9 and 9$/))
+  expect(ada.routes.state).toBe('offline')
 
   expect(bob.received).toEqual([])
   expect(
@@ -86,7 +89,9 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     for (let i = 0; i < 13; i++) {
       await open({ hop: false, shareAddress: true })
     }
-  })
+
+    await until(() => expect(peers.map(({ routes }) => routes.state)).not.toContain('offline'))
+  }, PATIENT.timeoutMs)
 
   it('deliver a message of the maximum size once, and let the recipient reply by peer id', async () => {
     const [ada, bob] = [user(0), user(1)]
@@ -146,13 +151,19 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await expect(openPrivateRoutes(ada.waypost, { hop: 'exit' as 'entry' })).rejects.toThrow(
       /hop cannot be 'exit'/,
     )
-    const alone = await open({ hop: false }, { network: 'empty' })
-    const waiting = codeOf(alone.tips.send('hi', { to }))
-    await expect(alone.routes.address({ timeoutMs: 100 })).rejects.toThrow(
-      /but the network has 0 and 0/,
-    )
-    await alone.routes.close()
+
+    const leaver = await open()
+    const waiting = codeOf(leaver.tips.send('hi', { to }))
+    await leaver.routes.close()
     expect(await waiting).toBe('closed')
+
+    const alone = await open({ hop: false }, { network: 'empty' })
+    const shortage = { code: 'too-few-peers', message: expect.stringContaining('has 0 and 0') }
+    const forever = { timeoutMs: Infinity }
+    expect(alone.routes).toMatchObject({ state: 'offline', error: shortage })
+    await expect(alone.routes.address(forever)).rejects.toMatchObject(shortage)
+    await expect(alone.tips.request('hi', { to, ...forever })).rejects.toMatchObject(shortage)
+    await alone.routes.close()
     await (await openPrivateRoutes(alone.waypost, { hop: false })).close()
   })
 })

@@ -30,6 +30,8 @@ interface Kind<Opened extends Handle> {
   use(handle: Opened): Promise<unknown>
   /** Options that conflict with the defaults. */
   readonly conflicting?: object
+  /** The code of the error with which the handle stays offline on this edge, if it does. */
+  readonly lacks?: string
 }
 
 const kind = <Opened extends Handle>(each: Kind<Opened>) => each as Kind<Handle>
@@ -74,6 +76,7 @@ const KINDS = {
     // Sending needs a network of hops. An argument error shows that the call has passed the handle.
     use: (routes) => routes.channel('tips').send('hello', { to: 'nobody' }).catch(unlessRangeError),
     conflicting: { shareAddress: true },
+    lacks: 'too-few-peers',
   }),
 }
 
@@ -83,11 +86,13 @@ function unlessRangeError(error: unknown): void {
   }
 }
 
-describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, conflicting }) => {
+describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, conflicting, lacks }) => {
+  const openState = lacks === undefined ? 'online' : 'offline'
+
   async function openTwo() {
     const [waypost, name] = [await openClient(edge.url), newRoom()]
     const [first, second] = await Promise.all([open(waypost, name), open(waypost, name)])
-    await expect.poll(() => [first.state, second.state]).toEqual(['online', 'online'])
+    await expect.poll(() => [first.state, second.state]).toEqual([openState, openState])
 
     return { waypost, name, first, second }
   }
@@ -102,9 +107,9 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     expect(await codeOf(use(first))).toBe('closed')
     await use(second)
     expect([ofFirst.mock.calls, ofSecond.mock.calls]).toEqual([[['closed', undefined]], []])
-    expect([second.state, second.error, second.signal.aborted]).toEqual([
-      'online',
-      undefined,
+    expect([second.state, second.error?.code, second.signal.aborted]).toEqual([
+      openState,
+      lacks,
       false,
     ])
   })
