@@ -99,8 +99,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
     send: (socket, frame) => this.sockets.send(socket, frame),
     onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
-  /** Frames for all sockets, which `#enqueue` sends when the current task ends. */
-  readonly #broadcasts: Uint8Array[] = []
+  /** The frames that `#enqueue` sends when the current task ends. */
+  readonly #broadcasts: { frame: Uint8Array; to: readonly string[] | undefined }[] = []
 
   // The room and the storage budget, which are in other objects
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
@@ -221,8 +221,12 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   #sendBroadcasts(): void {
-    for (const frame of this.#broadcasts.splice(0)) {
-      this.#pacer.add(frame, [...this.sockets.all.keys()])
+    for (const { frame, to } of this.#broadcasts.splice(0)) {
+      const recipients = [...this.sockets.all]
+        .filter(([, { peer }]) => to === undefined || to.includes(peer))
+        .map(([socket]) => socket)
+
+      this.#pacer.add(frame, recipients)
     }
   }
 
@@ -232,7 +236,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       store: this.#store,
       name: this.#name,
       budget: this.#budget,
-      broadcast: (frame) => this.#broadcasts.push(frame),
+      broadcast: (frame, to) => this.#broadcasts.push({ frame, to }),
       onDecision: (proposal) => this.#applyBan(proposal),
     })
 

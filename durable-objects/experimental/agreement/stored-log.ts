@@ -41,7 +41,8 @@ export interface LogOwner {
   /** The object's name, made of the network and the room. */
   readonly name: string
   readonly budget: Budget
-  broadcast(frame: Uint8Array): void
+  /** Sends the frame to these peers, or else to all. */
+  broadcast(frame: Uint8Array, to?: readonly string[]): void
   onDecision(proposal: SignedProposal): void
 }
 
@@ -227,7 +228,7 @@ export class StoredLog {
   #perform(effect: Exclude<LogEffect, { kind: 'signOffer' }>): void {
     switch (effect.kind) {
       case 'broadcast':
-        return this.#owner.broadcast(encodeBatch([encodeMessage(effect.message)]))
+        return this.#owner.broadcast(encodeBatch([encodeMessage(effect.message)]), effect.to)
 
       case 'storeProposal':
         return this.#store.saveProposal(effect.proposal)

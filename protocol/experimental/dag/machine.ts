@@ -100,7 +100,7 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
       this.#approveProposals(this.#createVertexLookup(validArrivals), nowMs)
     } else if (hasAdvanced && 'from' in input && this.#isValidator(input.from.id)) {
       // This validator has supplied one batch, so it probably has the next one too.
-      this.#sendRequest(input.from, 'behind')
+      this.#syncClient.request(input.from, 'behind')
     }
 
     this.#requestMissingIfDue(nowMs)
@@ -131,6 +131,13 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
 
       case 'sync':
         return this.#answerSync(input.from, input, nowMs)
+
+      case 'available':
+        if (input.checkpointNumber === this.#checkpoint.number) {
+          this.#syncClient.receiveAvailable(input.from, nowMs)
+        }
+
+        return
 
       case 'checkpoint':
         return this.#receiveCheckpoint(input.checkpoint, input.from, nowMs)
@@ -355,7 +362,7 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
     }
 
     this.#candidates = new Candidates(checkpoint, this.pool, this.#context.apply)
-    this.#syncClient.forgetSkipping()
+    this.#syncClient.reset()
     this.#restartProposing()
   }
 
@@ -383,7 +390,7 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
       reason,
       checkpointNumber: this.#checkpoint.number,
       digest: digest ?? this.#nextDecision?.digest ?? wire.NO_BATCH,
-      have: [...this.pool.pending.keys()],
+      have: reason === 'inquiry' ? [] : [...this.pool.pending.keys()],
     })
   }
 

@@ -60,10 +60,16 @@ export class SyncServer {
   #buildAnswer(peer: Peer, request: SyncRequest, checkpoint: Checkpoint): Answer {
     const { reason, digest, have, checkpointNumber: peerCheckpointNumber } = request
     const batch = this.#findBatch(digest)
+    const isOursNewer = checkpoint.number > peerCheckpointNumber
+
+    if (reason === 'inquiry') {
+      return batch !== undefined || isOursNewer
+        ? { kind: 'available', checkpointNumber: peerCheckpointNumber }
+        : { kind: 'nothing' }
+    }
 
     const wantsDecidedBatch = reason === 'behind'
     if (wantsDecidedBatch && batch === undefined) {
-      const isOursNewer = checkpoint.number > peerCheckpointNumber
       return isOursNewer ? { kind: 'checkpoint', checkpoint } : { kind: 'nothing' }
     }
 
@@ -87,6 +93,7 @@ function answerBytes(answer: Answer): number {
       return answer.checkpoint.data.length
     case 'vertices':
       return totalBytes(answer.vertices)
+    case 'available':
     case 'nothing':
       return 0
   }

@@ -21,16 +21,18 @@ import {
 import { DagMachine } from '../../../protocol/experimental/dag/machine.ts'
 import type { DagEffect, DagInput } from '../../../protocol/experimental/dag/types.ts'
 import { Random } from '../../sim/random.ts'
-import { World as AgreementWorld, type Peer } from '../agreement/simulation/world.ts'
+import {
+  World as AgreementWorld,
+  type Peer,
+  type WorldOptions,
+} from '../agreement/simulation/world.ts'
 
 /** The real sizes of a key with its signature, and of a vertex with a small value. */
 const SIGNED_BYTES = 5_294
 const VERTEX_BYTES = new Uint8Array(5_450)
 const AGREEMENT_QUEUE = 'agreement'
 
-export interface Setup {
-  readonly members: number
-  readonly validators?: number
+export interface Setup extends Omit<WorldOptions, 'hostile'> {
   readonly seed: number
   /** Returns how long the member with this index takes to verify one signature. */
   signatureMs(index: number): number
@@ -205,7 +207,7 @@ export class TrafficWorld {
 
   constructor(setup: Setup) {
     this.agreement = new AgreementWorld({ ...setup, hostile: 0 }, new Random(setup.seed))
-    this.agreement.queue.runs(10_000)
+    this.agreement.queue.runs(60_000)
 
     // The agreement's last peer is not a member.
     const peers = this.agreement.peers.slice(0, -1)

@@ -2,8 +2,8 @@
 // *validators*, vote. The edge leads the first round of each decision, which goes like this:
 //
 // 1. Each validator sends a `status` that lists the proposals it approves. This is not yet a vote.
-// 2. Once a quorum approves a proposal, the edge signs and broadcasts an *offer* of it.
-// 3. The validators vote `prepare`. The edge broadcasts a quorum of those votes, called a *lock*.
+// 2. Once a quorum approves a proposal, the edge sends the validators a signed *offer* of it.
+// 3. The validators vote `prepare`. The edge sends them a quorum of those votes, called a *lock*.
 // 4. The validators vote `commit`. The edge stores and broadcasts a quorum of those: the decision.
 //
 // If that round fails, the validators lead further rounds without the edge. The edge does not count
@@ -46,7 +46,8 @@ export interface LogInput {
 }
 
 export type LogEffect =
-  | { readonly kind: 'broadcast'; readonly message: Message }
+  /** `to` lists the recipients, unless the message is for all peers. */
+  | { readonly kind: 'broadcast'; readonly message: Message; readonly to?: readonly string[] }
   | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly proposal: SignedProposal }
   | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
@@ -196,7 +197,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       this.#lock = certificate
     }
 
-    this.#effects.push({ kind: 'broadcast', message: certificate })
+    // The peers that do not vote need only the decision.
+    const { validators } = this.ledger.epoch
+    this.#effects.push({ kind: 'broadcast', message: certificate, to: validators })
   }
 
   #decide(certificate: Certificate): void {

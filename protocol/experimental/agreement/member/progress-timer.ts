@@ -31,10 +31,13 @@ export class ProgressTimer {
     this.#dueAtMs = Math.min(this.#dueAtMs, atMs)
   }
 
-  /** Starts the wait over, because the vote has made progress. Later rounds get a little longer. */
+  /**
+   * Starts the wait over, because the vote has made progress. It doubles with each round that a
+   * validator leads. Otherwise slow validators would abandon every round before it can finish.
+   */
   restart(round: number, nowMs: number): void {
-    const stretch = 1 + Math.log2(Math.max(1, round))
-    this.#dueAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
+    const waitMs = LEADER_TIMEOUT_MS * 2 ** Math.max(0, round - 1)
+    this.#dueAtMs = nowMs + Math.min(waitMs, LEADER_TIMEOUT_MAX_MS)
   }
 
   /** Counts a timeout, and starts the next wait. */

@@ -85,8 +85,9 @@ export const MESSAGE = t.union({
      * - `fetch`: the sender lacks a proposed batch, or some vertices.
      * - `gossip`: the sender wants both sides to fetch what the other has.
      * - `behind`: the sender lacks a decided batch.
+     * - `inquiry`: like `behind`, but the sender only wants to know whether we would answer.
      */
-    reason: t.oneOf('fetch', 'gossip', 'behind'),
+    reason: t.oneOf('fetch', 'gossip', 'behind', 'inquiry'),
     /** The sender's newest checkpoint. */
     checkpointNumber: t.u32,
     /** The hash of the wanted batch's `SUMMARY`, or `NO_BATCH`. */
@@ -94,6 +95,8 @@ export const MESSAGE = t.union({
     /** The vertices that the answer may leave out. */
     have: t.list(VERTEX_ID),
   },
+  /** Answers an `inquiry`: the sender has what follows this checkpoint. */
+  available: { checkpointNumber: t.u32 },
 })
 /** A message whose vertices have been verified. */
 export type Message =

@@ -68,6 +68,8 @@ export interface WorldOptions {
   readonly hostile: number
   /** How many of the members vote. By default, all do. */
   readonly validators?: number
+  /** Returns how much later than usual the peer with this index sends and receives. */
+  lagMs?(index: number): number
 }
 
 /** Interns a string by using it as a property name, which makes comparing it fast. */
@@ -125,7 +127,7 @@ export class World {
     this.random = random
     const centre = centreOf('enam')
     this.peers = Array.from({ length: options.members + 1 }, (_, at) => {
-      const latencyMs = oneWayMs(centre, randomPosition(random))
+      const latencyMs = oneWayMs(centre, randomPosition(random)) + (options.lagMs?.(at) ?? 0)
       return {
         id: interned(`peer ${at}`),
         latencyMs,
@@ -318,7 +320,7 @@ export class World {
 
     for (const effect of this.#log.receive({ kind: 'message', from, message })) {
       if (effect.kind === 'broadcast') {
-        for (const { id } of this.peers) {
+        for (const id of effect.to ?? idsOf(this.peers)) {
           this.send(EDGE, id, effect.message)
         }
       } else if (effect.kind === 'storeDecision') {
