@@ -3,6 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { stripVTControlCharacters } from 'node:util'
 import { transform } from 'esbuild'
 import { Hono } from 'hono'
 import { html } from 'hono/html'
@@ -22,7 +23,7 @@ const SPARE_ROWS = 4
 
 export function samplesApp(startExtraEdge: StartExtraEdge) {
   const app = new Hono({ strict: false }).basePath('/samples')
-  app.onError((error, c) => c.text(error.message, 500))
+  app.onError((error, c) => c.text(stripVTControlCharacters(error.message), 500))
 
   // A page of another site cannot post JSON without our permission.
   app.post('*', async (c, next) =>

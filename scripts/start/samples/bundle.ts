@@ -4,7 +4,8 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { build, type Plugin } from 'esbuild'
+import { type Plugin, rolldown } from 'rolldown'
+import { id, importerId, include, or } from 'rolldown/filter'
 import { resolveToSource } from '../../package-sources.ts'
 import { root } from '../../paths.ts'
 
@@ -13,50 +14,50 @@ const EDITORS_FOLDER = join(root, 'test/features/documents/editors')
 const EDITOR_PACKAGE = /^(?:@(?:tiptap|codemirror)\/[\w-]+|y-codemirror\.next)$/
 const ROOT_PACKAGE = /^(?:react|react-dom|yjs|zod)(?:\/[\w-]+)?$/
 
+const PROGRAM = 'program.tsx'
+const IS_PROGRAM = /^program\.tsx$/
+
 export async function bundleProgram(code: string): Promise<string> {
-  const { outputFiles } = await build({
-    // Without `resolveDir`, esbuild does not expand an import with a computed path into files.
-    stdin: { contents: code, loader: 'tsx' },
-    absWorkingDir: root,
-    bundle: true,
-    format: 'esm',
-    target: 'es2024',
-    jsx: 'automatic',
-    external: ['node:*'],
-    plugins: [guidePackages],
+  // esbuild would expand an import with a computed path into files, without asking our plugin.
+  await using bundle = await rolldown({
+    input: PROGRAM,
+    platform: 'browser',
+    external: /^node:/,
+    tsconfig: false,
+    plugins: [programPlugin(code)],
     logLevel: 'silent',
-    write: false,
   })
 
-  return outputFiles.map(({ text }) => text).join('')
+  const { output } = await bundle.generate({ format: 'es', codeSplitting: false, comments: false })
+  return output[0].code
 }
 
-const guidePackages: Plugin = {
-  name: 'guide-packages',
-  setup({ onResolve, resolve }) {
-    let installing: Promise<unknown> | undefined
+function programPlugin(code: string): Plugin {
+  let installing: Promise<unknown> | undefined
 
-    // A relative import cannot be resolved from the program, so only the others need a check.
-    onResolve({ filter: /^[^.]/ }, async ({ importer, path, kind }) => {
-      if (importer !== '<stdin>') {
-        return undefined
-      }
+  return {
+    name: 'program',
+    load: { filter: { id: IS_PROGRAM }, handler: () => code },
 
-      const source = resolveToSource(path)
-      if (source !== undefined) {
-        return { path: source }
-      }
+    resolveId: {
+      filter: [include(or(id(IS_PROGRAM), importerId(IS_PROGRAM)))],
+      async handler(name) {
+        const source = name === PROGRAM ? name : resolveToSource(name)
+        if (source !== undefined) {
+          return source
+        }
 
-      if (EDITOR_PACKAGE.test(path)) {
-        installing ??= installEditors()
-        await installing
-      } else if (!ROOT_PACKAGE.test(path)) {
-        return { errors: [{ text: `A sample cannot import '${path}'.` }] }
-      }
+        if (EDITOR_PACKAGE.test(name)) {
+          installing ??= installEditors()
+          await installing
+        } else if (!ROOT_PACKAGE.test(name)) {
+          throw new Error(`A sample cannot import '${name}'.`)
+        }
 
-      return resolve(path, { kind, resolveDir: EDITORS_FOLDER })
-    })
-  },
+        return this.resolve(name, join(EDITORS_FOLDER, 'package.json'))
+      },
+    },
+  }
 }
 
 /** Installing blocks its process, so it gets one of its own. */

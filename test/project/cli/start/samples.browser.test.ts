@@ -20,7 +20,7 @@ const OUTPUTS: Readonly<Record<string, RegExp>> = {
   agreement: /verified owner.*owner bciq/s,
   dag: /"isAccepted":true.*12A/s,
   // Enough peers for a route take minutes, which the demo's test spends.
-  private: /Failed.*hops/s,
+  private: /need 9 hops and 20 users/,
   compute: /78498 primes/,
   documents: /"Ship it","Ship it".*"Ship it","Ship it"/s,
   editors: /Typed by Ada.*Typed by Ada/s,
@@ -88,5 +88,6 @@ it.each([
   "'react/../../package.json'",
   "'./pack' + name + '.json'",
 ])('does not let a program import the local file %s', async (path) => {
-  await expect(bundleProgram(`import(${path})`)).rejects.toThrow(/Could not resolve|cannot import/)
+  const answer = await bundleProgram(`import(${path}).then(console.log)`).catch(String)
+  expect(answer).not.toContain('devDependencies')
 })
