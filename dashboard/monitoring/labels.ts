@@ -30,9 +30,16 @@ export function peerLabel(peer: TopologyPeer | undefined): string {
   return name || shortId(peer?.id ?? '')
 }
 
-/** The name of a topic's hidden room is a hash, so only its last characters are shown. */
+/** The prefixes of hidden rooms' names, and what we call those rooms. */
+const HIDDEN_ROOMS = [
+  { prefix: GROUP_PREFIX, title: 'topic mesh' },
+  { prefix: 'waypost/private/', title: 'hop' },
+]
+
+/** The name of a hidden room ends in a hash, so only its last characters are shown. */
 export function roomLabel(name: string, charsMax: number): string {
-  const label = name.startsWith(GROUP_PREFIX) ? `topic mesh ${shortId(name)}` : name
+  const hidden = HIDDEN_ROOMS.find(({ prefix }) => name.startsWith(prefix))
+  const label = hidden ? `${hidden.title} ${shortId(name)}` : name
   return sanitize(label, charsMax)
 }
 

@@ -60,7 +60,7 @@ export const onion: Step = {
   title: 'A message takes an onion route',
   story:
     'Meanwhile, in a second network, Ada writes to Bob through three hops, hidden in the cover ' +
-    'traffic of other users. The edge cannot see her route. The demo can, because it holds the ' +
+    'traffic of other users. The edge cannot follow it. The demo can, because it holds the ' +
     'keys of every hop, and it tests what each hop can decrypt.',
   network: ONION_NETWORK,
   async run(network, narrator) {

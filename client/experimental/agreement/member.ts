@@ -9,12 +9,13 @@
 // agreement names the device, and among that device's tabs a lock in storage, the *tab lock*, picks
 // one. The others only follow the decisions.
 
+import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import {
   checkMessage,
   signBallot,
 } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
-import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
+import { encodeMessage, MESSAGE } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../../protocol/experimental/agreement/limits.ts'
 import type { AnswerCounts } from '../../../protocol/experimental/agreement/member/answers.ts'
@@ -177,6 +178,11 @@ export class RunningMember {
   }
 
   async #verifyAndRun(from: string, bytes: Uint8Array): Promise<void> {
+    const unverified = tryDecode(MESSAGE, bytes)
+    if (unverified?.kind === 'certificate' && this.#machine.isRedundant(unverified)) {
+      return
+    }
+
     const message = await checkMessage(this.#host.suite, this.ledger, bytes)
     // Votes on an earlier or later decision are normal, so they do not count as drops.
     if (message === 'other-decision') {

@@ -35,8 +35,8 @@ export interface PrivateRoutesOptions extends CallOptions {
 
 /**
  * The handle that `openPrivateRoutes()` returns. While the network lacks hops or users, its `state`
- * is `offline`, its `error` is `too-few-peers` with the numbers, and `send` rejects with that at
- * once. It goes `online` by itself when there are enough.
+ * is `offline`, and its `error` is `too-few-peers` with the numbers. `send` rejects with that error
+ * at once, unless the routes have been `online` before, in which case it waits for them to recover.
  */
 export interface PrivateRoutes extends Handle {
   /**

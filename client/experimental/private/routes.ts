@@ -93,7 +93,7 @@ export class Routes {
   }
 
   #updateState(resource: Resource<HandleEvents>): void {
-    const { obstacle } = this.#sender
+    const obstacle = this.#sender.checkNetwork()
     const state = obstacle === undefined ? 'online' : 'offline'
 
     if (state !== resource.state || obstacle?.message !== resource.error?.message) {

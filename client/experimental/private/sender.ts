@@ -60,6 +60,7 @@ export class PrivateSender {
   readonly #loopId: Uint8Array
   readonly #unconfirmed = new Map<PrivateItem, PendingSend>()
   readonly #unsentReceipts = new Set<OutboxItem>()
+  #hasBeenOnline = false
 
   constructor(context: RoutesContext, trustedHops: readonly PeerId[]) {
     const { host, clock, directory, links, closed, ownAddress } = context
@@ -103,22 +104,28 @@ export class PrivateSender {
     return this.#machine.ranking
   }
 
-  /** What the network lacks at present, if anything. */
-  get obstacle(): WaypostError | undefined {
-    return findObstacle(this.#context.directory, this.#trustedHops)
+  /** Returns what the network lacks at present, if anything. */
+  checkNetwork(): WaypostError | undefined {
+    const obstacle = findObstacle(this.#context.directory, this.#trustedHops)
+    this.#hasBeenOnline ||= obstacle === undefined
+
+    return obstacle
   }
 
-  /** An unreachable edge is no reason to give up, because direct links still carry our cells. */
+  /**
+   * Once the network has been large enough, calls wait for it to recover instead, because its
+   * counts dip whenever users change hops or the edge restarts.
+   */
   throwIfTooFewPeers(): void {
-    const { obstacle } = this
-    if (obstacle?.code === 'too-few-peers') {
+    const obstacle = this.checkNetwork()
+    if (obstacle?.code === 'too-few-peers' && !this.#hasBeenOnline) {
       throw obstacle
     }
   }
 
   /** Returns an error that explains why a call timed out. */
   timeoutError(method: string): WaypostError {
-    return this.obstacle ?? noResponseError(method)
+    return this.checkNetwork() ?? noResponseError(method)
   }
 
   // ---- queueing and confirming ------------------------------------------------------------------
@@ -131,7 +138,7 @@ export class PrivateSender {
     const { clock, closed } = this.#context
     const { timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = limits
 
-    // A reply has no caller who could try again, so it waits for the network to recover.
+    // A reply has no caller who could try again, so it always waits.
     if (content.kind === 'message') {
       this.throwIfTooFewPeers()
     }

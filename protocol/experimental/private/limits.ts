@@ -9,8 +9,8 @@
 // ---- the size of the network --------------------------------------------------------------------
 
 /**
- * Minimum number of hops per layer and of users in the network. Below either minimum, new messages
- * fail with `too-few-peers`, and earlier ones wait until their timeout.
+ * Minimum number of hops per layer and of users in the network. Below either minimum, the routes
+ * report `too-few-peers`, and send no messages.
  */
 export const LAYER_HOPS_MIN = 3
 export const USERS_MIN = 20

@@ -139,3 +139,24 @@ it('lets two validators decide for members that only append and verify', async (
     await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[0]))
   }
 })
+
+it('shows a promoted member the open proposals, which went only to the validators', async () => {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+  const members = clients.map(({ id }) => id)
+  const [proposer, undecided, promoted] = members as Four<string>
+  const never = new Promise<boolean>(() => {})
+
+  const [agreement] = (await Promise.all(
+    rooms.map((room, at) =>
+      openAgreement(room, {
+        members,
+        validators: [proposer, undecided],
+        approve: ({ key }) => (members[at] === undecided && key === 'colour' ? never : true),
+      }),
+    ),
+  )) as Four<Agreement>
+
+  const decision = agreement.propose('colour', 'red')
+  await agreement.updateMembers(members, { validators: [proposer, promoted] })
+  expect(await decision).toMatchObject({ value: 'red' })
+})

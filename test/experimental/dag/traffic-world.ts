@@ -40,6 +40,7 @@ export interface Setup extends Omit<WorldOptions, 'hostile'> {
 
 interface Task {
   signatures: number
+  isRedundant?(): boolean
   run(): void
 }
 
@@ -104,12 +105,13 @@ class Device {
     this.#dispatch({ kind: 'append', vertex })
   }
 
-  /** Queues an input of the agreement. Votes on other decisions are dropped unverified. */
+  /** Queues an input of the agreement. Old votes and redundant locks are dropped unverified. */
   enqueueForAgreement(input: MemberInput): void {
     const message = input.kind === 'message' ? input.message : undefined
     const isOld = message && 'number' in message && message.number < this.#member.ledger.nextNumber
     this.#enqueue(AGREEMENT_QUEUE, {
       signatures: message === undefined || isOld ? 0 : signaturesIn(message),
+      isRedundant: () => message?.kind === 'certificate' && this.#member.isRedundant(message),
       run: () => this.#world.agreement.dispatch(this.#peer, input),
     })
   }
@@ -181,6 +183,10 @@ class Device {
     }
 
     const [name, [task]] = next as [string, [Task]]
+    if (task.isRedundant?.()) {
+      task.signatures = 0
+    }
+
     this.#world.agreement.queue.after(task.signatures > 0 ? this.#signatureMs : 0, () => {
       const isDone = --task.signatures <= 0
       const remaining = (this.#queues.get(name) as Task[]).slice(isDone ? 1 : 0)

@@ -18,6 +18,8 @@ import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './pe
 
 /** The timeout is long because a busy machine misses ticks, which causes messages to be resent. */
 const PATIENT = { timeoutMs: 200_000 }
+/** Outlasts the test, for calls that must fail without waiting for their timeout. */
+const FOREVER = { timeoutMs: 3_600_000 }
 const until = (check: () => void) =>
   vi.waitFor(check, { timeout: PATIENT.timeoutMs, interval: 200 })
 const folder = mkdtempSync(join(tmpdir(), 'waypost-private-'))
@@ -59,7 +61,7 @@ it('refuses to send when there are too few users, instead of taking a less priva
   await until(() =>
     expect(ada.routes.status()).toMatchObject({ hops: 9, users: 9, isReady: false }),
   )
-  await expect(ada.tips.send('too early', { to, timeoutMs: Infinity })).rejects.toMatchObject({
+  await expect(ada.tips.send('too early', { to, ...FOREVER })).rejects.toMatchObject({
     code: 'too-few-peers',
     message: expect.stringMatching(
       /^Private routes need 9 hops and 20 users, but the network has 9 and \d$/,
@@ -153,16 +155,16 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     )
 
     const leaver = await open()
+    await until(() => expect(leaver.routes.state).toBe('online'))
     const waiting = codeOf(leaver.tips.send('hi', { to }))
     await leaver.routes.close()
     expect(await waiting).toBe('closed')
 
     const alone = await open({ hop: false }, { network: 'empty' })
     const shortage = { code: 'too-few-peers', message: expect.stringContaining('has 0 and 0') }
-    const forever = { timeoutMs: Infinity }
     expect(alone.routes).toMatchObject({ state: 'offline', error: shortage })
-    await expect(alone.routes.address(forever)).rejects.toMatchObject(shortage)
-    await expect(alone.tips.request('hi', { to, ...forever })).rejects.toMatchObject(shortage)
+    await expect(alone.routes.address(FOREVER)).rejects.toMatchObject(shortage)
+    await expect(alone.tips.request('hi', { to, ...FOREVER })).rejects.toMatchObject(shortage)
     await alone.routes.close()
     await (await openPrivateRoutes(alone.waypost, { hop: false })).close()
   })

@@ -130,10 +130,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       this.#deleteProposal(evicted)
     }
 
-    this.#effects.push(
-      { kind: 'storeProposal', proposal },
-      { kind: 'broadcast', message: { kind: 'proposal', proposal } },
-    )
+    this.#effects.push({ kind: 'storeProposal', proposal })
+    this.#sendToValidators({ kind: 'proposal', proposal })
     this.#makeOffer()
   }
 
@@ -197,9 +195,12 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       this.#lock = certificate
     }
 
-    // The peers that do not vote need only the decision.
-    const { validators } = this.ledger.epoch
-    this.#effects.push({ kind: 'broadcast', message: certificate, to: validators })
+    this.#sendToValidators(certificate)
+  }
+
+  /** The other peers need only decisions. One that starts to vote requests `messagesInProgress`. */
+  #sendToValidators(message: Message): void {
+    this.#effects.push({ kind: 'broadcast', message, to: this.ledger.epoch.validators })
   }
 
   #decide(certificate: Certificate): void {

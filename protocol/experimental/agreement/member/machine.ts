@@ -99,6 +99,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     return this.#answers.count(proposal)
   }
 
+  /**
+   * Returns true for a lock that we would ignore, which the host need not verify. A new leader gets
+   * one from every validator, and verifying them all would take a slow device longer than its round.
+   */
+  isRedundant({ phase, round }: Pick<Certificate, 'phase' | 'round'>): boolean {
+    return phase === 'prepare' && this.#voting?.hasLockSince(round) === true
+  }
+
   emit(effect: MemberEffect): void {
     this.#effects.push(effect)
   }

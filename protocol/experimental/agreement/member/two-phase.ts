@@ -102,6 +102,11 @@ export class TwoPhase {
     }
   }
 
+  /** Returns true if we hold a lock from this round or a later one. */
+  hasLockSince(round: number): boolean {
+    return this.#lock !== undefined && this.#lock.round >= round
+  }
+
   /** A `commit` certificate ends the vote, so machine.ts handles that itself. */
   receive(from: string, message: Message, nowMs: number): void {
     if (message.kind === 'status') {
@@ -190,7 +195,7 @@ export class TwoPhase {
   }
 
   #receiveLock(lock: Certificate, nowMs: number): void {
-    if (this.#lock !== undefined && lock.round <= this.#lock.round) {
+    if (this.hasLockSince(lock.round)) {
       return
     }
 
