@@ -1,6 +1,6 @@
 // The process in which Ada writes to Bob over an onion route, while the tour goes on. Hops drop the
 // cells that miss their tick, so they cannot share the busy thread of the tour's other peers.
-// onion.ts starts this process, and checks its report.
+// onion.ts starts this process, and tour.ts checks its report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createClient } from '../../client/node.ts'

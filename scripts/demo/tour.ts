@@ -13,6 +13,7 @@ import {
 } from '../../client/experimental/dag/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Tier } from '../../dashboard/tour/state.ts'
+import { CELL_BYTES } from '../../protocol/experimental/private/frames.ts'
 import type { Narrator } from './narrator.ts'
 import {
   CORRESPONDENTS,
@@ -25,9 +26,9 @@ import {
   reportOf,
   TIERS,
 } from './network.ts'
-import { onion } from './onion.ts'
+import { ONION_NETWORK, ONION_STAGES, type OnionProcess } from './onion.ts'
 
-export interface Step {
+interface Step {
   readonly title: string
   readonly story: string
   readonly network?: string
@@ -491,6 +492,48 @@ const balancing: Step = {
       `${names[0]} stopped answering, and the next 3 were answered by ${answers.join(', ')}`,
     )
     await Promise.all([room, ...rooms].map((each) => each.close()))
+  },
+}
+
+const onion: Step = {
+  title: 'A message takes an onion route',
+  story:
+    'Meanwhile, in a second network, Ada writes to Bob through three hops, hidden in the cover ' +
+    'traffic of other users. The edge cannot follow it. The demo can, because it holds the ' +
+    'keys of every hop, and it tests what each hop can decrypt.',
+  network: ONION_NETWORK,
+  async run(network, narrator) {
+    const { readReport } = network.onionProcess as OnionProcess
+    await narrator.until(
+      "Ada's message has reached Bob",
+      ONION_STAGES,
+      () => readReport().passedStages,
+    )
+
+    const { peers, sends, stations = [] } = readReport()
+    network.names.push(...peers)
+
+    if (sends > 1) {
+      narrator.check(true, `she sent it ${sends} times until then`)
+    }
+
+    const route = ['Ada', ...stations.map(({ name }) => name)]
+    const hops = stations.slice(0, -1)
+    narrator.check(hops.length === 3 && route.at(-1) === 'Bob', `it went ${route.join(' → ')}`)
+    narrator.showRoute(route)
+
+    for (const [index, { name, knows, canRead }] of hops.entries()) {
+      const neighbours = [route[index], route[index + 2]]
+      narrator.check(
+        !canRead && knows.toSorted().join() === neighbours.toSorted().join(),
+        `${name} learned only of ${neighbours.join(' and ')}, and could not read it`,
+      )
+    }
+
+    narrator.check(
+      stations.every(({ cellBytes }) => cellBytes === CELL_BYTES),
+      `on every link it had ${CELL_BYTES} bytes, the size of cover traffic`,
+    )
   },
 }
 
