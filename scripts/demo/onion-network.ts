@@ -98,7 +98,7 @@ async function fetchList({ edge, network }: OnionNetworkOptions): Promise<HopLis
   // With the current time as `since`, the list comes without the hops' keys.
   const response = await fetch(`${edge}/v1/private/hops?network=${network}&since=${Date.now()}`)
   if (!response.ok) {
-    throw responseError(edge, response.status, await response.text())
+    throw responseError(new URL(edge), response.status, await response.text())
   }
 
   return (await response.json()) as HopList

@@ -6,6 +6,7 @@
 import { getFeatureHost } from '../../client/core/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import type { KemKeyPair, Suite } from '../../protocol/core/crypto/suite.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openBox } from '../../protocol/experimental/private/crypto/boxes.ts'
 import { openPrivateEnvelope } from '../../protocol/experimental/private/crypto/envelope.ts'
@@ -34,7 +35,7 @@ export interface View {
 
 export class Wiretap {
   readonly name: string
-  readonly id: string
+  readonly id: PeerId
   /** Cells are recorded only while this is set. */
   arrivals: Arrival[] | undefined
   readonly #suite: Suite

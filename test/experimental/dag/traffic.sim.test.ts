@@ -6,7 +6,7 @@ import { TrafficWorld } from './traffic-world.ts'
 const USUAL_SIGNATURE_MS = 2
 /** Slow devices, between which a message takes from 4 to 12 seconds. */
 const STARVED = {
-  signatureMs: () => 300,
+  signatureMs: (): number => 300,
   lagMs: (index: number) => 2_000 + 200 * ((7 * index) % 20),
 }
 
@@ -25,8 +25,8 @@ it.each([
 )
 
 it.each([
-  [2, 'signatures take 1 s', { signatureMs: () => 1_000 }],
-  [2, 'messages are 4 s late', { signatureMs: () => 100, lagMs: () => 2_000 }],
+  [2, 'signatures take 1 s', { signatureMs: (): number => 1_000 }],
+  [2, 'messages are 4 s late', { signatureMs: (): number => 100, lagMs: () => 2_000 }],
   // With one of the seeds, the edge's round fails, and the validators need several of their own.
   [2.5, 'messages are 4 to 12 s late', STARVED],
 ])('keeps sixty members within %d times their usual bytes when %s', (factor, _, starvation) => {

@@ -101,7 +101,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
   /**
    * Returns true for a lock that we would ignore, which the host need not verify. A new leader gets
-   * one from every validator, and verifying them all would take a slow device longer than its round.
+   * one from every validator, and verifying them all can take a slow device longer than its round.
    */
   isRedundant({ phase, round }: Pick<Certificate, 'phase' | 'round'>): boolean {
     return phase === 'prepare' && this.#voting?.hasLockSince(round) === true
