@@ -33,8 +33,8 @@ import type {
 } from '../../../protocol/experimental/private/sender/types.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
+import { findObstacle, noResponseError } from './errors.ts'
 import { CellSealer, type PrivateItem } from './seal-cell.ts'
-import { explainTimeout } from './timeout-error.ts'
 
 /** We discard an unsent receipt after this long, when its peer has turned to our mailbox. */
 const RECEIPT_LIFETIME_TICKS = 2 * RETRY_TICKS
@@ -60,6 +60,7 @@ export class PrivateSender {
   readonly #loopId: Uint8Array
   readonly #unconfirmed = new Map<PrivateItem, PendingSend>()
   readonly #unsentReceipts = new Set<OutboxItem>()
+  #hasBeenOnline = false
 
   constructor(context: RoutesContext, trustedHops: readonly PeerId[]) {
     const { host, clock, directory, links, closed, ownAddress } = context
@@ -103,11 +104,28 @@ export class PrivateSender {
     return this.#machine.ranking
   }
 
+  /** Returns what the network lacks at present, if anything. */
+  checkNetwork(): WaypostError | undefined {
+    const obstacle = findObstacle(this.#context.directory, this.#trustedHops)
+    this.#hasBeenOnline ||= obstacle === undefined
+
+    return obstacle
+  }
+
+  /**
+   * Once the network has been large enough, calls wait for it to recover instead, because its
+   * counts dip whenever users change hops or the edge restarts.
+   */
+  throwIfTooFewPeers(): void {
+    const obstacle = this.checkNetwork()
+    if (obstacle?.code === 'too-few-peers' && !this.#hasBeenOnline) {
+      throw obstacle
+    }
+  }
+
   /** Returns an error that explains why a call timed out. */
   timeoutError(method: string): WaypostError {
-    const lacksTrustedEntryHop =
-      this.#trustedHops.length > 0 && this.#machine.hopAt('entry') === undefined
-    return explainTimeout(method, { directory: this.#context.directory, lacksTrustedEntryHop })
+    return this.checkNetwork() ?? noResponseError(method)
   }
 
   // ---- queueing and confirming ------------------------------------------------------------------
@@ -119,6 +137,11 @@ export class PrivateSender {
   async send(content: PrivateItem, limits: CallOptions): Promise<Via> {
     const { clock, closed } = this.#context
     const { timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = limits
+
+    // A reply has no caller who could try again, so it always waits.
+    if (content.kind === 'message') {
+      this.throwIfTooFewPeers()
+    }
 
     if (this.#unconfirmed.size >= PRIVATE_OUTBOX_MAX) {
       throw new WaypostError(

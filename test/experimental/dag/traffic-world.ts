@@ -21,16 +21,18 @@ import {
 import { DagMachine } from '../../../protocol/experimental/dag/machine.ts'
 import type { DagEffect, DagInput } from '../../../protocol/experimental/dag/types.ts'
 import { Random } from '../../sim/random.ts'
-import { World as AgreementWorld, type Peer } from '../agreement/simulation/world.ts'
+import {
+  World as AgreementWorld,
+  type Peer,
+  type WorldOptions,
+} from '../agreement/simulation/world.ts'
 
 /** The real sizes of a key with its signature, and of a vertex with a small value. */
 const SIGNED_BYTES = 5_294
 const VERTEX_BYTES = new Uint8Array(5_450)
 const AGREEMENT_QUEUE = 'agreement'
 
-export interface Setup {
-  readonly members: number
-  readonly validators?: number
+export interface Setup extends Omit<WorldOptions, 'hostile'> {
   readonly seed: number
   /** Returns how long the member with this index takes to verify one signature. */
   signatureMs(index: number): number
@@ -38,6 +40,7 @@ export interface Setup {
 
 interface Task {
   signatures: number
+  isRedundant?(): boolean
   run(): void
 }
 
@@ -102,12 +105,13 @@ class Device {
     this.#dispatch({ kind: 'append', vertex })
   }
 
-  /** Queues an input of the agreement. Votes on other decisions are dropped unverified. */
+  /** Queues an input of the agreement. Old votes and redundant locks are dropped unverified. */
   enqueueForAgreement(input: MemberInput): void {
     const message = input.kind === 'message' ? input.message : undefined
     const isOld = message && 'number' in message && message.number < this.#member.ledger.nextNumber
     this.#enqueue(AGREEMENT_QUEUE, {
       signatures: message === undefined || isOld ? 0 : signaturesIn(message),
+      isRedundant: () => message?.kind === 'certificate' && this.#member.isRedundant(message),
       run: () => this.#world.agreement.dispatch(this.#peer, input),
     })
   }
@@ -179,6 +183,10 @@ class Device {
     }
 
     const [name, [task]] = next as [string, [Task]]
+    if (task.isRedundant?.()) {
+      task.signatures = 0
+    }
+
     this.#world.agreement.queue.after(task.signatures > 0 ? this.#signatureMs : 0, () => {
       const isDone = --task.signatures <= 0
       const remaining = (this.#queues.get(name) as Task[]).slice(isDone ? 1 : 0)
@@ -205,7 +213,7 @@ export class TrafficWorld {
 
   constructor(setup: Setup) {
     this.agreement = new AgreementWorld({ ...setup, hostile: 0 }, new Random(setup.seed))
-    this.agreement.queue.runs(10_000)
+    this.agreement.queue.runs(60_000)
 
     // The agreement's last peer is not a member.
     const peers = this.agreement.peers.slice(0, -1)
