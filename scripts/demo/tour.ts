@@ -295,9 +295,7 @@ const training: Step = {
       async () => {
         const trained = models.map((model, at) => train(model, (2 * at) % TRUE_WEIGHTS.length))
         models = await Promise.all(
-          computes.map((compute, at) =>
-            compute.average(trained[at] ?? [], { compress: false, ...PATIENT }),
-          ),
+          computes.map((compute, at) => compute.average(trained[at] ?? [], PATIENT)),
         )
 
         return Math.min(++rounds, worstLoss() < firstLoss / 100 ? rounds : TRAINING_ROUNDS_MIN - 1)

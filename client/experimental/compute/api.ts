@@ -37,17 +37,15 @@ export interface Compute extends Handle {
   /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
   /**
-   * Averages a vector with those of other peers. To take part, a peer must call `average` within 2
-   * s, with the same name, vector length and compression.
+   * Resolves to the mean of this vector and those that other peers pass with the same name and
+   * compression. With compression, a peer that joins later receives the group's average, and
+   * contributes from its second call on.
    *
-   * By default, the result is not the arithmetic mean. Outliers are scaled down, which protects
-   * model training from malicious peers, so 1, 2 and 9 give 1.67. Pass `compress: false` to get the
-   * mean, which is 4.
-   *
-   * A peer that joins later receives the group's average, and contributes from its second call on.
+   * It rejects with a `RangeError` if a value is not finite, or if the other peers' vectors have
+   * another length. They then go on without this peer.
    *
    * @example
-   * weights = await compute.average(weights, { name: 'model' })
+   * weights = await compute.average(weights, { examples: 600, waitMs: 30_000 })
    */
   average(
     vector: Float32Array | readonly number[],
@@ -103,10 +101,20 @@ export interface AverageOptions extends CallOptions {
    */
   readonly name?: string
   /**
-   * Chooses both how much data is sent and what is computed. `'int8'`, the default, sends a quarter
-   * of the data and scales outliers down, so its result is not the arithmetic mean. `false` sends
-   * everything and gives the exact mean. `'top'` sends about 2% of the data. Only `'int8'` limits
-   * the influence of malicious peers.
+   * How many examples this peer has trained on. Its vector counts in proportion to this number, as
+   * in federated averaging. Default: 1.
+   */
+  readonly examples?: number
+  /**
+   * How long to wait for slower peers before the round starts without them. Choose more than the
+   * slowest device needs between two calls, and the same on all peers. For each million values,
+   * about three seconds are added for transfers. Default: 10,000.
+   */
+  readonly waitMs?: number
+  /**
+   * `'int8'`, the default, rounds the changes since the last average to 8 bits, and so sends a
+   * quarter of the data. `'top'` sends only the largest changes, about 2% of the data, and keeps
+   * the rest for later rounds. `false` sends everything, and gives the exact mean.
    */
   readonly compress?: 'int8' | 'top' | false
 }

@@ -2,7 +2,7 @@
 // averaging machine (protocol/experimental/compute/averaging) runs the rounds. This file passes it
 // the calls, frames and peer changes, and settles each call when its round ends.
 //
-// A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
+// A *tag* is the hash of a vector's name and compression. Calls with the same tag, on
 // different peers, are averaged together.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -11,12 +11,16 @@ import { viewAsBytes } from '../../../protocol/experimental/compute/averaging/co
 import { Averaging } from '../../../protocol/experimental/compute/averaging/machine.ts'
 import type {
   AveragingEffect,
+  AveragingFailure,
   AveragingInput,
   Vector,
 } from '../../../protocol/experimental/compute/averaging/types.ts'
 import {
   AVERAGE_ATTEMPTS_MAX,
   DATA_BYTES_MAX,
+  EXAMPLES_MAX,
+  WAIT_MS_DEFAULT,
+  WAIT_MS_MAX,
 } from '../../../protocol/experimental/compute/limits.ts'
 import {
   checkOptions,
@@ -26,7 +30,7 @@ import {
   within,
 } from '../../core/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
-import { hashParts, readVector } from './calls.ts'
+import { checkCount, hashParts, readVector } from './calls.ts'
 import type { Peers } from './peers.ts'
 
 /** The number of base64url characters in the hash that identifies a series of rounds. */
@@ -71,9 +75,16 @@ export class Averages {
   }
 
   async average(values: unknown, options: AverageOptions = {}): Promise<Vector> {
-    checkOptions('average', options, ['name', 'compress', 'timeoutMs', 'signal'])
+    checkOptions('average', options, [
+      'name',
+      'examples',
+      'waitMs',
+      'compress',
+      'timeoutMs',
+      'signal',
+    ])
 
-    const { name = '', compress = 'int8' } = options
+    const { name = '', examples = 1, waitMs = WAIT_MS_DEFAULT, compress = 'int8' } = options
     if (typeof name !== 'string') {
       throw new TypeError('average: name must be a string')
     }
@@ -82,6 +93,11 @@ export class Averages {
       throw new TypeError("average: compress must be 'int8', 'top' or false")
     }
 
+    if (typeof waitMs !== 'number' || !(waitMs >= 0 && waitMs <= WAIT_MS_MAX)) {
+      throw new RangeError(`average: waitMs must be a number from 0 to ${WAIT_MS_MAX}`)
+    }
+
+    checkCount('average: examples', examples, EXAMPLES_MAX)
     const vector = readVector('average', values, DATA_BYTES_MAX)
 
     // There is no default timeout, because the machine ends the call after a few stalled rounds.
@@ -92,10 +108,7 @@ export class Averages {
     }
 
     return within('average', limits, async (signal) => {
-      const digest = await hashParts(
-        this.#host,
-        utf8(JSON.stringify([name, vector.length, compress])),
-      )
+      const digest = await hashParts(this.#host, utf8(JSON.stringify([name, compress])))
       const tag = digest.slice(0, TAG_LENGTH)
       signal.throwIfAborted()
 
@@ -116,7 +129,8 @@ export class Averages {
       })
 
       const compression = compress === false ? 'none' : compress
-      this.#runner.dispatch({ kind: 'average', tag, vector, compression })
+      const request = { vector, examples, waitMs: Math.ceil(waitMs) }
+      this.#runner.dispatch({ kind: 'average', tag, compression, ...request })
       return call.promise
     })
   }
@@ -156,8 +170,7 @@ export class Averages {
     this.#calls.delete(effect.tag)
 
     if (effect.kind === 'reject') {
-      const problem = `average: ${AVERAGE_ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
-      return call.reject(new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' }))
+      return call.reject(toError(effect.failure))
     }
 
     const { roundNumber, peerCount, sentBytes, durationMs, schedule } = effect.report
@@ -178,4 +191,16 @@ export class Averages {
       call.resolve(effect.vector)
     }
   }
+}
+
+function toError(failure: AveragingFailure): Error {
+  if (failure.kind === 'wrongLength') {
+    return new RangeError(
+      `average: the vector has length ${failure.length}, but those of the other peers have ` +
+        `length ${failure.groupLength}; use the same model everywhere, or give each its own name`,
+    )
+  }
+
+  const problem = `average: ${AVERAGE_ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
+  return new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' })
 }

@@ -24,7 +24,7 @@ const FRAME = t.union({
   },
 
   // Averaging. One peer, the *coordinator*, forms a group for each round. The *base* is the
-  // previous round's average, and the *tag* is a hash of the vector's name, length and compression.
+  // previous round's average, and the *tag* is a hash of the vector's name and compression.
 
   /** Asks the coordinator for a place in the next group. */
   ready: {
@@ -34,6 +34,10 @@ const FRAME = t.union({
     /** The number of the last round that the sender has completed. */
     lastRound: t.u32,
     vectorLength: t.u32,
+    /** The weight of the sender's vector in the mean. */
+    examples: t.u32,
+    /** How long the sender is willing to wait for the other peers. */
+    waitMs: t.u32,
     /** True if the values are sent without compression. */
     isExact: t.flag,
     baseHash: text,
@@ -44,7 +48,7 @@ const FRAME = t.union({
     /** Empty unless the application wants nearby peers to be grouped together. */
     roundTrips: perPeer(t.record({ peer: text, ms: t.u16 })),
   },
-  /** Tells a peer that its coordinator is still responsive. */
+  /** Answers `cancelReady`, so that a peer that has given up on us knows that we are back. */
   coordinatorAlive: { tag: text },
   /** Takes back a `ready` frame. */
   cancelReady: { tag: text },
@@ -56,12 +60,15 @@ const FRAME = t.union({
     /** Random, so that it tells apart two attempts at the same round. */
     groupId: t.u32,
     round: t.u32,
+    vectorLength: t.u32,
     baseHash: text,
     /** True if values travel around a ring, and not from every member to every other. */
     isRing: t.flag,
     estimatedMs: t.u32,
-    members: perPeer(t.record({ peer: text, uplinkKbps: t.u32, hasBase: t.flag })),
+    members: perPeer(t.record({ peer: text, examples: t.u32, uplinkKbps: t.u32, hasBase: t.flag })),
   },
+  /** The answer to `ready` if the other peers' vectors have another length, which it names. */
+  wrongLength: { tag: text, ticket: t.u32, vectorLength: t.u32 },
   /** Carries a segment of the vector from one member to another. */
   values: {
     tag: text,

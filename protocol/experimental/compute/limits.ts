@@ -15,14 +15,15 @@ export const PEERS_MAX = 256
 
 /**
  * Maximum magnitude of a vector element. Larger values could overflow a float32 when summed. They
- * cause a RangeError locally, and are dropped if a peer sends them.
+ * cause a RangeError.
  */
 export const VALUE_MAX = 1e30
-/**
- * Maximum time that a group waits for more peers after the first one is ready. The limit is needed
- * because the other peers may have stopped averaging.
- */
-export const GATHER_MS_MAX = 10_000
+/** How long a call waits for the other peers by default, as they may have stopped averaging. */
+export const WAIT_MS_DEFAULT = 10_000
+/** A day is longer than any step of training, and fits a timer. More causes a RangeError. */
+export const WAIT_MS_MAX = 24 * 3_600_000
+/** A peer reports its number of examples in four bytes. A larger one causes a RangeError. */
+export const EXAMPLES_MAX = 0xffff_ffff
 /**
  * Usually every peer sends to every other. If some pairs have only a slow, relayed link, up to this
  * many peers can pass their values around a ring instead. A ring takes 2(n - 1) steps, which makes

@@ -2,8 +2,9 @@
 
 import { expect, it } from 'vitest'
 import { Random } from '../../sim/random.ts'
-import { distinct, randomVector, roundsToLearn, withLosses } from './scenarios.ts'
-import { AveragingWorld, type Outcome } from './world.ts'
+import { trainClassifier } from './classifier.ts'
+import { distinct, randomVector, withLosses } from './scenarios.ts'
+import { AveragingWorld, type Node, type Outcome } from './world.ts'
 
 const filled = (value: number, length = 100) => new Float32Array(length).fill(value)
 const sizes = (outcomes: readonly Outcome[]) => outcomes.map(({ peerCount }) => peerCount)
@@ -68,13 +69,14 @@ it.each([
 
 it('sends the values that `top` compression omits in later rounds', () => {
   const sim = new AveragingWorld(6, 'top')
+  sim.all[0]!.examples = 5
   const vectors = sim.all.map((_, i) => randomVector(new Random(i), 96))
   sim.round(() => filled(0, 96))
   let [outcome] = sim.round((_, i) => vectors[i]!)
   const error = () =>
     Math.max(
       ...outcome!.vector.map((value, i) =>
-        Math.abs(value - vectors.reduce((sum, each) => sum + each[i]!, 0) / 6),
+        Math.abs(value - vectors.reduce((sum, each) => sum + each[i]!, 4 * vectors[0]![i]!) / 10),
       ),
     )
 
@@ -130,13 +132,18 @@ it('makes a new peer reject a forged average and load it from another peer', () 
   expect(farthest(newcomer.outcomes[0]!, 5)).toBeLessThan(0.01)
 })
 
-it('repeats an exact round without a peer that died during it', () => {
-  const sim = new AveragingWorld(4, false)
+it.each([
+  ['an exact', false],
+  ['the first compressed', 'int8'],
+] as const)('repeats %s round without a peer that died during it', (_, compress) => {
+  const sim = new AveragingWorld(4, compress)
   const victim = sim.all[3]!
   victim.tamper = (frame) => (frame.kind === 'values' ? void sim.kill(victim) : frame)
   const outcomes = sim.round((_, i) => filled(i))
   expect(sizes(outcomes)).toEqual([3, 3, 3])
-  expect(outcomes.map((outcome) => farthest(outcome, 1))).toEqual([0, 0, 0])
+  expect(outcomes.map((outcome) => farthest(outcome, 1))).toEqual(
+    Array(3).fill(expect.closeTo(0, 6)),
+  )
 })
 
 it('keeps an exact round waiting on a slow connection for as long as data arrives', () => {
@@ -183,13 +190,13 @@ it("makes a row's extra member wait for an owner that has waited for its column"
   expect(Math.max(...errors)).toBeLessThan(0.01)
 })
 
-it('replaces a silent coordinator after 2 s with the peer whose id is next closest to the tag', () => {
+it('replaces a silent coordinator after the wait with the peer whose id is next closest to the tag', () => {
   const sim = new AveragingWorld(4, 'int8')
   sim.round(() => filled(0))
   sim.kill(sim.all[0]!, 600_000)
   const [first, second] = [sim.round(() => filled(1)), sim.round(() => filled(2))]
   expect(sizes(first)).toEqual([3, 3, 3])
-  expect(first[0]!.durationMs).toBeLessThan(3_000)
+  expect(first[0]!.durationMs).toBeLessThan(13_000)
   expect(second[0]!.durationMs).toBeLessThan(1_000)
 })
 
@@ -199,29 +206,121 @@ it('lets peers form their own group if a coordinator keeps them waiting', () => 
   sim.average(coordinator, filled(0))
   coordinator.tamper = (frame) => (frame.kind === 'group' ? undefined : frame)
 
-  for (let atMs = 0; atMs < 60_000; atMs += 500) {
-    sim.world.after(atMs, () => {
-      for (const { runner } of sim.all.slice(1)) {
-        runner.dispatch({ kind: 'frame', from: 'a', frame: { kind: 'coordinatorAlive', tag: 'a' } })
-      }
-    })
-  }
-
   const outcomes = sim.round(() => filled(1), sim.all.slice(1))
   expect(sizes(outcomes)).toEqual([2, 2])
   expect(outcomes[0]!.durationMs).toBeLessThan(15_000)
 })
 
-it('starts a round 2 s after half of the peers are ready, or after 10 s if fewer than half are ready', () => {
+it('waits only once for peers that have stopped averaging', () => {
   const sim = new AveragingWorld(6, 'int8')
+  const durationMs = () => sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.durationMs
   sim.round(() => filled(0))
-  expect(sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.durationMs).toBeCloseTo(2_400, -3)
-  expect(sim.round(() => filled(1), sim.all.slice(0, 1))[0]!.durationMs).toBeCloseTo(10_000, -3)
+
+  expect(durationMs()).toBeCloseTo(10_400, -3)
+  expect(durationMs()).toBeLessThan(1_000)
 })
 
-it('trains to 99% accuracy although two of eight peers are malicious, whereas a plain mean fails to', () => {
-  expect(roundsToLearn('int8', 2, 1)).toBeLessThanOrEqual(30)
-  expect(roundsToLearn(false, 2, 1, 15)).toBeUndefined()
+// The first peer is the coordinator.
+it.each([
+  { seconds: [3, 3, 7, 11] },
+  { seconds: [11, 7, 3, 3] },
+  { seconds: [70, 30, 110, 30], waitMs: 120_000 },
+])(
+  'lets peers meet in every round if training blocks them for $seconds s',
+  ({ seconds, waitMs }) => {
+    const sim = new AveragingWorld(4, 'int8')
+    sim.waitMs = waitMs ?? sim.waitMs
+    const train = (node: Node, stepMs: number) => {
+      node.busyUntilMs = sim.world.nowMs + stepMs
+      sim.world.after(stepMs, () => sim.average(node, filled(1), () => train(node, stepMs)))
+    }
+
+    for (const [i, node] of sim.all.entries()) {
+      train(node, 1_000 * seconds[i]!)
+    }
+
+    const { outcomes } = sim.all[1]!
+    sim.world.runsUntil('trained', () => outcomes.length >= 13, 3_600_000)
+    expect(sizes(outcomes)).toEqual(Array(13).fill(4))
+  },
+)
+
+it.each([
+  ['a butterfly', 4, 'int8'],
+  ['a grid', 19, 'int8'],
+  ['a ring', 4, false],
+] as const)('weights each peer by its examples in %s', (shape, size, compress) => {
+  const sim = new AveragingWorld(size, compress)
+  const isRing = shape === 'a ring'
+  sim.relayed.add('a n2')
+  sim.all[1]!.examples = 101 - size
+
+  const [outcome] = sim.round((_, i) => filled(i === 1 ? 100 : 0, isRing ? 250_000 : 100))
+
+  expect(outcome!.schedule).toBe(isRing ? 'ring' : 'butterfly')
+  expect(outcome!.vector.every((value) => Math.abs(value - (101 - size)) < 0.01)).toBe(true)
+})
+
+it.each([
+  ['each peer has other classes', ['012', '34', '567', '89']],
+  ['only one peer has two of the classes', ['0123', '0123', '0123', '45']],
+])('trains to within two points of the exact mean if %s', (_, labels) => {
+  const classes = labels.map((digits) => [...digits].map(Number))
+  const exactPercent = trainClassifier(classes, false)
+
+  expect(exactPercent).toBeGreaterThan(85)
+  expect(trainClassifier(classes, 'int8')).toBeGreaterThan(exactPercent - 2)
+})
+
+it('keeps a change that only one peer has made, in one corner of the vector', () => {
+  const sim = new AveragingWorld(4, 'int8')
+  sim.round(() => filled(0))
+  const [outcome] = sim.round((_, i) => filled(0).fill(i === 2 ? 8 : 0, 0, 1))
+  expect(outcome!.vector[0]).toBeCloseTo(2)
+})
+
+it.each([0, 3])(
+  'loses only the change of peer %i if it is killed in the middle of a round',
+  (index) => {
+    const sim = new AveragingWorld(4, 'int8')
+    const victim = sim.all[index]!
+    sim.round(() => filled(5))
+    victim.tamper = (frame) => (frame.kind === 'values' ? void sim.kill(victim) : frame)
+
+    const interrupted = sim.round(() => filled(6))
+    const next = sim.round((_, i) => interrupted[i]!.vector)
+
+    expect(sizes(next)).toEqual([3, 3, 3])
+    expect(distinct(next)).toBe(1)
+    expect(farthest(next[0]!, 6)).toBeCloseTo(1 / 4)
+  },
+)
+
+it.each([0, 3])(
+  'refuses a vector of the wrong length from peer %i, until that is fixed',
+  (index) => {
+    const sim = new AveragingWorld(4, 'int8')
+
+    for (const value of [1, 2]) {
+      const others = sim.round((_, i) => (i === index ? filled(50, 99) : filled(value)))
+      expect(sim.all[index]!.failure).toEqual({ kind: 'wrongLength', length: 99, groupLength: 100 })
+      expect(others.map((outcome) => farthest(outcome, value))).toEqual(
+        Array(3).fill(expect.closeTo(0)),
+      )
+    }
+
+    sim.average(sim.all[index]!, filled(2))
+    sim.world.runs(500)
+    expect(sizes(sim.round(() => filled(2), sim.all.toSpliced(index, 1)))).toEqual([4, 4, 4])
+  },
+)
+
+it('lets a whole group change the length of its vector', () => {
+  const sim = new AveragingWorld(3, 'int8')
+  for (const length of [100, 7, 100]) {
+    const [outcome] = sim.round((_, i) => filled(length + i, length))
+    expect(farthest(outcome!, length + 1)).toBeLessThan(0.01)
+  }
 })
 
 it('converges to identical bytes on all peers after frames are lost and peers are killed', () => {

@@ -23,7 +23,7 @@ afterAll(async () => {
 const joining = () => ({ edge: edge.url, room: newRoom() })
 
 it('trains a model across pages while one is killed and another joins late', async () => {
-  const result = await trainTogether(browser, joining(), 3, false)
+  const result = await trainTogether(browser, joining(), 3)
   expect(result.distinctModels).toBe(1)
   expect(Math.min(...result.lastAccuracies)).toBeGreaterThan(0.95)
   expect(result.lateFromRound).toBeGreaterThan(5)

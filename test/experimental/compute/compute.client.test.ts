@@ -31,11 +31,11 @@ async function group(size: number) {
   return { name, clients, rooms, all: all as [Compute, Compute, ...Compute[]] }
 }
 
-it('computes the exact mean among peers whose vectors have the same length, even if one peer closes right after its result', async () => {
+it('weights the mean by examples and refuses a vector of another length, even if one peer closes right after its result', async () => {
   const { all } = await group(3)
-  const vectors = [[1, 10], [2, 30], [7]]
+  const vectors = [[1, 10], [4, 40], [7]]
   const means = all.map(async (compute, i) => {
-    const mean = await compute.average(vectors[i]!, { compress: false })
+    const mean = await compute.average(vectors[i]!, { examples: i + 1 })
     if (i === 0) {
       await compute.close()
     }
@@ -43,8 +43,18 @@ it('computes the exact mean among peers whose vectors have the same length, even
     return [...mean]
   })
 
-  expect(await Promise.all(means)).toEqual([[1.5, 20], [1.5, 20], [7]])
+  await expect(means.pop()).rejects.toThrow('length 1, but those of the other peers have length 2')
+  const mean = [expect.closeTo(3), expect.closeTo(30)]
+  expect(await Promise.all(means)).toEqual([mean, mean])
   await expect.poll(() => all[1].peers.length).toBe(1)
+})
+
+it('goes on after `waitMs` without a peer whose vector has a NaN', async () => {
+  const { all } = await group(2)
+  await Promise.all(all.map((compute) => compute.average([1])))
+
+  await expect(all[0].average([Number.NaN])).rejects.toThrow('vector[0] is NaN')
+  expect([...(await all[1].average([2], { waitMs: 50, timeoutMs: 9_000 }))]).toEqual([2])
 })
 
 it("returns the caller's vector when it has no peers, and rejects once the room has closed", async () => {
@@ -129,6 +139,8 @@ it('explains how to fix invalid arguments', async () => {
     [() => openCompute(rooms[0]!, { clusters: 'on' as never }), 'must be true or false'],
     [() => openCompute(rooms[0]!, { worker: {} as never }), 'worker must be a function'],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
+    [() => compute.average([1], { examples: 0 }), 'examples must be a whole number'],
+    [() => compute.average([1], { waitMs: Infinity }), 'waitMs must be a number'],
     [() => compute.average(new Float64Array(1) as never), 'must be a Float32Array'],
     [() => compute.average([1], { compress: true as never }), "'int8', 'top' or false"],
     [() => Promise.all([compute.average([1]), compute.average([1])]), 'its own name'],

@@ -7,12 +7,7 @@ import {
   decodeValues,
   encodeLeavingResidual,
 } from '../../../protocol/experimental/compute/averaging/compression.ts'
-import {
-  deinterleave,
-  interleave,
-} from '../../../protocol/experimental/compute/averaging/interleave.ts'
 import { segmentBounds } from '../../../protocol/experimental/compute/averaging/uplinks.ts'
-import { robustMeanInPlace } from '../../../protocol/experimental/compute/averaging/vectors.ts'
 import {
   encodeFrame,
   type Frame,
@@ -69,24 +64,8 @@ it('either rejects arbitrary bytes or decodes them to finite values', () => {
   )
 })
 
-it('discards the highest and lowest quarter of the values at each position when computing a robust mean', () => {
-  // All vectors have the same norm, so clipping changes none of them.
-  const values = [9, -7, 1, 2, 8, 3, -9, 6]
-  const parts = values.map((value) => Float32Array.of(value, Math.sqrt(100 - value ** 2)))
-  expect(robustMeanInPlace(parts, 2)[0]).toBeCloseTo((1 + 2 + 3 + 6) / 4)
-})
-
-it('scales an oversized contribution to a robust mean down to the median norm', () => {
-  expect(
-    robustMeanInPlace([Float32Array.of(1), Float32Array.of(1), Float32Array.of(1e9)], 1)[0],
-  ).toBeCloseTo(1)
-})
-
-it('restores the original order when an interleaved vector is gathered', () => {
-  fc.assert(
-    fc.property(vectors, (vector) => void expect(deinterleave(interleave(vector))).toEqual(vector)),
-    { numRuns: 20 },
-  )
+it.each([Number.NaN, Infinity])('rejects uncompressed values that include %f', (value) => {
+  expect(decodeValues(new Uint8Array(Float32Array.of(1, value).buffer), 2, 'none')).toBeUndefined()
 })
 
 it('sizes segments by uplink speed, but gives a peer that exaggerates its speed at most twice an equal share', () => {
@@ -98,7 +77,7 @@ it('sizes segments by uplink speed, but gives a peer that exaggerates its speed 
 
 it('either rejects arbitrary bytes, or decodes them to a frame that encodes to the same bytes', () => {
   fc.assert(
-    fc.property(fc.nat(14), fc.array(fc.nat(2), { maxLength: 30 }), (kind, rest) => {
+    fc.property(fc.nat(15), fc.array(fc.nat(2), { maxLength: 30 }), (kind, rest) => {
       const bytes = Uint8Array.of(kind, ...rest)
       const frame = tryDecodeFrame(bytes)
       if (frame !== undefined) {

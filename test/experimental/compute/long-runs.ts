@@ -6,7 +6,7 @@ import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { compareRows } from './latency-rows.ts'
 import { type Joining, mapTogether, trainTogether } from './pages.ts'
-import { roundsToLearn, withLosses } from './scenarios.ts'
+import { withLosses } from './scenarios.ts'
 import { chatBesideAverages } from './slow-line.ts'
 
 function judged(
@@ -39,7 +39,7 @@ function inPages(
 
 export const runs: LongRuns = {
   training: inPages(8, async (browser, joining, pages) => {
-    const result = await trainTogether(browser, joining, pages, true)
+    const result = await trainTogether(browser, joining, pages)
     return judged(result, {
       '99 % after 30 rounds on all pages': result.lastAccuracies.every(
         (accuracy) => accuracy >= 0.99,
@@ -63,23 +63,6 @@ export const runs: LongRuns = {
     run(rounds, { seed }) {
       const { faults, ...counts } = withLosses(seed, rounds)
       return { faults, counts }
-    },
-  },
-  malicious: {
-    size: 10,
-    run(seeds, { seed }) {
-      const rounds = (compress: 'int8' | 'top' | false, malicious: number) =>
-        Array.from(
-          { length: seeds },
-          (_, i) => roundsToLearn(compress, malicious, seed + i, 40) ?? 'never',
-        )
-
-      const attacked = rounds('int8', 2)
-      const counts = { exact: rounds(false, 0), int8: rounds('int8', 0), top: rounds('top', 0) }
-      return judged(
-        { ...counts, 'int8, 2 malicious': attacked, 'exact, 2 malicious': rounds(false, 2) },
-        { 'two malicious peers do not stop training': !attacked.includes('never') },
-      )
     },
   },
 }

@@ -99,11 +99,6 @@ export class Learner {
 
     return this.weights
   }
-
-  /** Returns noise that is a hundred times larger than typical weights. */
-  noise(): Float32Array<ArrayBuffer> {
-    return this.weights.map(() => (this.#random.unit() - 0.5) * 100)
-  }
 }
 
 const UNSEEN = moons(new Random('unseen'), 1_000, 0, 1)

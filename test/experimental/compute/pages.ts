@@ -85,36 +85,29 @@ export async function allDirect(pages: readonly Page[]): Promise<void> {
  * Trains until the group has completed `rounds` rounds. Returns the accuracy after each round, and
  * the final weights.
  */
-function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
+function train(page: Page, number: number, rounds: number) {
   return page.evaluate(
-    async ([number, rounds, isNoisy]) => {
+    async ([number, rounds]) => {
       const learner = new sdk.Learner(number)
       const history: (Round & { accuracy: number })[] = []
 
       while ((computing.rounds.at(-1)?.number ?? 0) < rounds) {
-        learner.weights = await computing.compute.average(
-          isNoisy ? learner.noise() : learner.train(),
-        )
+        learner.weights = await computing.compute.average(learner.train())
         history.push({ ...computing.rounds.at(-1)!, accuracy: sdk.accuracyOf(learner.weights) })
         await (globalThis as { afterRound?: () => Promise<void> }).afterRound?.()
       }
 
       return { history, weights: learner.weights.join() }
     },
-    [number, rounds, isNoisy] as const,
+    [number, rounds] as const,
   )
 }
 
 /**
  * Trains a model across several pages. The second page is killed after round 3, and the last page
- * joins after round 5. If `withNoise` is true, the third page sends noise instead of its weights.
+ * joins after round 5.
  */
-export async function trainTogether(
-  browser: TestBrowser,
-  joining: Joining,
-  count: number,
-  withNoise: boolean,
-) {
+export async function trainTogether(browser: TestBrowser, joining: Joining, count: number) {
   const pages: Page[] = []
   for (let i = 0; i < count; i++) {
     pages.push(await browser.page())
@@ -141,14 +134,14 @@ export async function trainTogether(
   }
 
   const beganMs = performance.now()
-  const training = pages.slice(0, -1).map((page, i) => train(page, i, 30, withNoise && i === 2))
+  const training = pages.slice(0, -1).map((page, i) => train(page, i, 30))
   training.splice(1, 1)[0]?.catch(() => {})
   await hasDone(3)
   await browser.killPage(leaving)
   await hasDone(5)
   await openComputeIn(late, joining)
   await allMet(pages.filter((page) => page !== leaving))
-  training.push(train(late, count - 1, 30, false))
+  training.push(train(late, count - 1, 30))
   arrived.resolve()
 
   const results = await Promise.all(training)

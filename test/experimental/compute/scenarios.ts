@@ -1,22 +1,10 @@
 // Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at
 // full size.
 
-import {
-  decodeValues,
-  encodeLeavingResidual,
-} from '../../../protocol/experimental/compute/averaging/compression.ts'
 import { SKIP_COORDINATOR_MS } from '../../../protocol/experimental/compute/averaging/skipped-coordinators.ts'
 import { Random } from '../../sim/random.ts'
 import { expectReleased } from '../../support/released.ts'
-import { accuracyOf, Learner } from './model.ts'
-import {
-  AveragingWorld,
-  type Compress,
-  hashOf,
-  type Node,
-  type Outcome,
-  toCompression,
-} from './world.ts'
+import { AveragingWorld, type Compress, hashOf, type Node, type Outcome } from './world.ts'
 
 export function randomVector(random: Random, length: number): Float32Array<ArrayBuffer> {
   const vector = new Float32Array(length)
@@ -29,49 +17,6 @@ export function randomVector(random: Random, length: number): Float32Array<Array
 
 export const distinct = (outcomes: readonly Outcome[]) =>
   new Set(outcomes.map(({ vector }) => hashOf(vector))).size
-
-/**
- * Trains on eight nodes, and returns the first round that reaches 99% accuracy. Malicious nodes
- * send noise, both as contributors and as segment owners.
- */
-export function roundsToLearn(
-  compress: Compress,
-  malicious: number,
-  seed: number,
-  most = 30,
-): number | undefined {
-  const sim = new AveragingWorld(8, compress, seed)
-  const learners = sim.all.map((_, i) => new Learner(i, seed))
-
-  for (const node of sim.all.slice(8 - malicious)) {
-    node.tamper = (frame) => {
-      if (frame.kind !== 'values' || frame.step === 0) {
-        return frame
-      }
-
-      const length = compress === false ? frame.data.length / 4 : frame.data.length - 4
-      const noise = randomVector(new Random(frame.groupId), length).map((value) => 100 * value)
-      return decodeValues(frame.data, length, toCompression(compress))
-        ? { ...frame, data: encodeLeavingResidual(noise, toCompression(compress), 1 / 64) }
-        : frame
-    }
-  }
-
-  for (let round = 1; round <= most; round++) {
-    const outcomes = sim.round((_, i) =>
-      i >= 8 - malicious ? learners[i]!.noise() : learners[i]!.train(),
-    )
-    for (const [i, { vector }] of outcomes.entries()) {
-      learners[i]!.weights = vector.slice()
-    }
-
-    if (accuracyOf(outcomes[0]!.vector) >= 0.99) {
-      return round
-    }
-  }
-
-  return undefined
-}
 
 /**
  * Makes nodes call `average` at their own pace while frames are lost and nodes crash, go silent or

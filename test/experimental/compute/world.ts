@@ -6,6 +6,7 @@ import { MachineRunner } from '../../../client/core/base/machine-runner.ts'
 import { Averaging } from '../../../protocol/experimental/compute/averaging/machine.ts'
 import type {
   AveragingEffect,
+  AveragingFailure,
   AveragingFrame,
   AveragingInput,
   Compression,
@@ -13,6 +14,7 @@ import type {
   Vector,
 } from '../../../protocol/experimental/compute/averaging/types.ts'
 import { encodeFrame, tryDecodeFrame } from '../../../protocol/experimental/compute/frames.ts'
+import { WAIT_MS_DEFAULT } from '../../../protocol/experimental/compute/limits.ts'
 import { type Latency, seededLatency } from '../../sim/latency.ts'
 import { World } from '../../sim/simulator.ts'
 
@@ -27,7 +29,7 @@ export const TAG = 'a'
 /** The option as an application writes it. */
 export type Compress = 'int8' | 'top' | false
 
-export const toCompression = (compress: Compress): Compression => compress || 'none'
+const toCompression = (compress: Compress): Compression => compress || 'none'
 
 export interface Outcome extends RoundReport {
   readonly vector: Vector
@@ -41,6 +43,10 @@ export interface Node {
   /** Modifies or drops the frames that the node sends. */
   tamper?: ((frame: AveragingFrame, to: string) => AveragingFrame | undefined) | undefined
   done?: ((outcome: Outcome | undefined) => void) | undefined
+  failure?: AveragingFailure
+  examples?: number
+  /** Until then, the node's thread is blocked, and frames wait for it. */
+  busyUntilMs?: number
   uplinkFreeAtMs: number
   sentBytes: number
 }
@@ -57,6 +63,7 @@ export class AveragingWorld {
   readonly relayed = new Set<string>()
   /** All nodes report this as the time at which a chunk of a large frame last arrived. */
   progressAtMs = 0
+  waitMs = WAIT_MS_DEFAULT
   readonly #latency
   readonly #compress: Compress
   readonly #clusters: boolean
@@ -133,6 +140,8 @@ export class AveragingWorld {
       kind: 'average',
       tag: TAG,
       vector: Float32Array.from(vector),
+      examples: node.examples ?? 1,
+      waitMs: this.waitMs,
       compression: toCompression(this.#compress),
     })
   }
@@ -166,6 +175,7 @@ export class AveragingWorld {
     }
 
     if (effect.kind === 'reject') {
+      node.failure = effect.failure
       node.done?.(undefined)
     }
 
@@ -206,7 +216,8 @@ export class AveragingWorld {
         return
       }
 
-      this.world.after(this.#latency(from, to), () =>
+      const busyMs = (this.nodes.get(to)?.busyUntilMs ?? 0) - this.world.nowMs
+      this.world.after(Math.max(busyMs, this.#latency(from, to)), () =>
         this.nodes.get(to)?.runner.dispatch({
           kind: 'frame',
           from,

@@ -9,6 +9,7 @@ import { arrangeGrid } from './grid.ts'
 import { segmentBounds } from './uplinks.ts'
 
 export interface Layout {
+  readonly rows: readonly (readonly string[])[]
   /** The members of our row, including us. */
   readonly row: readonly string[]
   /** Our position in the row, and so the index of our segment if we own one. */
@@ -44,5 +45,5 @@ export function layOutButterfly(
     : members.map(({ uplinkKbps }) => uplinkKbps)
   const bounds = segmentBounds(ratesKbps, vectorLength)
 
-  return { row, ownIndex, owners, isOwner, bounds, hasSeveralRows, column }
+  return { rows, row, ownIndex, owners, isOwner, bounds, hasSeveralRows, column }
 }

@@ -9,7 +9,7 @@
 
 import { decodeValues, encodeLeavingResidual } from './compression.ts'
 import type { Compression, Vector } from './types.ts'
-import { addInPlace, clipInPlace, robustMeanInPlace, weightedMean } from './vectors.ts'
+import { addInPlace, weightedMean } from './vectors.ts'
 
 /**
  * The fraction of its values that a part or a mean keeps with `top` compression. A mean keeps more,
@@ -17,10 +17,6 @@ import { addInPlace, clipInPlace, robustMeanInPlace, weightedMean } from './vect
  */
 const PART_TOP_FRACTION = 1 / 64
 const MEAN_TOP_FRACTION = 1 / 16
-/**
- * With `int8`, a result is scaled down to at most this many times the size of the median result.
- */
-const RESULT_CLIP_FACTOR = 2
 
 export interface WeightedSegment {
   readonly values: Vector
@@ -69,16 +65,18 @@ export class Segments {
   averageAndEncode(
     index: number,
     versions: readonly WeightedSegment[],
-    contributorCount: number,
+    ownShareOfRow: number,
   ): Uint8Array {
-    const mean = this.#average(versions, this.#segmentLength(index))
+    const vectors = versions.map(({ values }) => values)
+    const weights = versions.map(({ weight }) => weight)
+    const mean = weightedMean(vectors, weights, this.#segmentLength(index))
     const data = encodeLeavingResidual(mean, this.#compression, MEAN_TOP_FRACTION)
 
     // Encoding has overwritten `mean` with what the compression lost, which for `top` is most of
-    // it. We contribute that in the next round. That round will divide it by the number of
-    // contributors again, so we multiply it by that number now.
+    // it. We contribute that in the next round. That round will multiply it by our share, so we
+    // divide it by that share now.
     if (this.#compression === 'top') {
-      addInPlace(this.#segmentResidual(index), mean, contributorCount)
+      addInPlace(this.#segmentResidual(index), mean, 1 / ownShareOfRow)
     }
 
     return data
@@ -89,11 +87,6 @@ export class Segments {
    * round, so the zeros that we leave for a missing segment mean that it does not change.
    */
   join(results: readonly (Vector | undefined)[]): Vector {
-    if (this.#compression === 'int8') {
-      const received = results.filter((result) => result !== undefined)
-      clipInPlace(received, RESULT_CLIP_FACTOR)
-    }
-
     const mean = new Float32Array(this.residual.length)
     for (const [index, result] of results.entries()) {
       if (result !== undefined) {
@@ -102,18 +95,6 @@ export class Segments {
     }
 
     return mean
-  }
-
-  /**
-   * `int8` is the mode that resists malicious peers. It trims outliers, and ignores the weights.
-   */
-  #average(versions: readonly WeightedSegment[], length: number): Vector {
-    const vectors = versions.map(({ values }) => values)
-    const weights = versions.map(({ weight }) => weight)
-
-    return this.#compression === 'int8'
-      ? robustMeanInPlace(vectors, length)
-      : weightedMean(vectors, weights, length)
   }
 
   #segmentLength(index: number): number {

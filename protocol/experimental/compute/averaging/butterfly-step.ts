@@ -1,6 +1,6 @@
 // In a *round* of a butterfly all-reduce (butterfly.ts), a group averages a vector by exchanging
 // segments of it in two or three *steps*. This class collects the segments that a member receives
-// in one step, and decides how long to wait for the rest. Unless the mean must be exact, we can go
+// in one step, and decides how long to wait for the rest. Unless the mean needs them all, we can go
 // on without the slowest senders once half of the others have delivered.
 
 import { stallDeadlineMs } from './timeouts.ts'
@@ -19,7 +19,7 @@ interface StepTiming {
   /** The estimated duration of the whole round. */
   readonly estimatedMs: number
   /** True if the mean needs the values of every sender. */
-  readonly isExact: boolean
+  readonly needsAll: boolean
   /** The number of steps that come before this one in the round. */
   readonly earlierSteps: number
 }
@@ -64,14 +64,14 @@ export class Step {
 
   /** When to give up on the missing senders. */
   get deadlineMs(): number {
-    const { estimatedMs, isExact, earlierSteps } = this.#timing
+    const { estimatedMs, needsAll, earlierSteps } = this.#timing
     const beganAtMs = this.#roundBeganAtMs
 
     // The senders may themselves have waited for the deadline of each earlier step.
     const waitFactor = earlierSteps + 1
 
     // We still need more values, so we give up only when data stops arriving.
-    if (isExact || this.#halfDeliveredAfterMs === undefined) {
+    if (needsAll || this.#halfDeliveredAfterMs === undefined) {
       const progressAtMs = this.#context.progressAtMs()
       return stallDeadlineMs({ beganAtMs, estimatedMs, progressAtMs, waitFactor })
     }

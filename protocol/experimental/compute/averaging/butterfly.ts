@@ -11,6 +11,7 @@
 //
 // This file decides who sends what and when. butterfly-segments.ts does the arithmetic.
 
+import { NO_BASE_HASH } from '../frames.ts'
 import { type Layout, layOutButterfly } from './butterfly-layout.ts'
 import { Segments, type WeightedSegment } from './butterfly-segments.ts'
 import { Step } from './butterfly-step.ts'
@@ -21,6 +22,7 @@ import type {
   ExchangeStatus,
   StepValues,
 } from './types.ts'
+import { shareOf } from './vectors.ts'
 
 const PARTS_STEP = 0
 const COLUMN_STEP = 1
@@ -56,7 +58,7 @@ export class Butterfly implements Exchange {
     const partSenders = isOwner ? row : []
 
     // Each step collects the values of its senders. The more steps precede it, the longer it waits.
-    const timing = { estimatedMs: group.estimatedMs, isExact: this.#isExact }
+    const timing = { estimatedMs: group.estimatedMs, needsAll: this.#needsAll }
     const stepCount = hasSeveralRows ? 3 : 2
     this.#steps = {
       [PARTS_STEP]: new Step(context, partSenders, { ...timing, earlierSteps: 0 }),
@@ -75,6 +77,11 @@ export class Butterfly implements Exchange {
 
   get #isExact(): boolean {
     return this.#setup.compression === 'none'
+  }
+
+  /** A missing change can wait for the next round, but a missing part of a whole vector cannot. */
+  get #needsAll(): boolean {
+    return this.#isExact || this.#setup.group.baseHash === NO_BASE_HASH
   }
 
   receive(from: string, { step: stepNumber, contributorMask, data }: StepValues): boolean {
@@ -99,9 +106,8 @@ export class Butterfly implements Exchange {
     const missing = this.#steps[this.#stepNumber].missingSenders
     const awaited = missing.filter((peer) => this.#isWorthAwaiting(peer))
 
-    // With compression we can go on without a sender, but an exact mean needs them all.
     const hasGivenUpOnSender = awaited.length < missing.length
-    if (this.#isExact && hasGivenUpOnSender) {
+    if (this.#needsAll && hasGivenUpOnSender) {
       return { kind: 'failed' }
     }
 
@@ -153,7 +159,7 @@ export class Butterfly implements Exchange {
     for (const [position, peer] of this.#layout.row.entries()) {
       const part = this.#steps[PARTS_STEP].get(peer)
       if (part !== undefined && part.contributorMask !== NOBODY) {
-        parts.push({ values: part.values, weight: 1 })
+        parts.push({ values: part.values, weight: shareOf(this.#setup.group, peer) })
         this.#contributorMask |= 1 << position
       }
     }
@@ -161,21 +167,31 @@ export class Butterfly implements Exchange {
     this.#sendMean(parts, this.#layout.hasSeveralRows ? COLUMN_STEP : RESULTS_STEP)
   }
 
-  /** Each row's mean weighs as much as the number of members that it includes. */
+  /** Each row's mean weighs as much as the members that it includes. */
   #averageColumn(): void {
-    const rowMeans = this.#layout.column
-      .flatMap((peer) => this.#steps[COLUMN_STEP].get(peer) ?? [])
-      .filter(({ contributorMask }) => contributorMask !== NOBODY)
-      .map(({ values, contributorMask }) => ({ values, weight: countBits(contributorMask) }))
+    const { rows, column } = this.#layout
+    const rowMeans = column.flatMap((peer, rowIndex) => {
+      const mean = this.#steps[COLUMN_STEP].get(peer)
+      const weight = this.#weightOf(rows[rowIndex]!, mean?.contributorMask ?? NOBODY)
+      return mean !== undefined && weight > 0 ? [{ values: mean.values, weight }] : []
+    })
 
     this.#sendMean(rowMeans, RESULTS_STEP)
+  }
+
+  #weightOf(row: readonly string[], contributorMask: number): number {
+    return row
+      .filter((_, position) => hasBit(contributorMask, position))
+      .reduce((sum, peer) => sum + shareOf(this.#setup.group, peer), 0)
   }
 
   /** Averages these versions of our segment, and begins the next step by sending their mean. */
   #sendMean(versions: readonly WeightedSegment[], nextStep: StepNumber): void {
     const { row, column, ownIndex } = this.#layout
     const contributorMask = this.#contributorMask
-    const data = this.#segments.averageAndEncode(ownIndex, versions, countBits(contributorMask))
+    const ownShare = shareOf(this.#setup.group, this.#context.self)
+    const ownShareOfRow = ownShare / this.#weightOf(row, contributorMask)
+    const data = this.#segments.averageAndEncode(ownIndex, versions, ownShareOfRow)
 
     this.#stepNumber = nextStep
     for (const peer of nextStep === COLUMN_STEP ? column : row) {
@@ -213,8 +229,4 @@ export class Butterfly implements Exchange {
 
 function hasBit(bits: number, index: number): boolean {
   return (bits & (1 << index)) !== 0
-}
-
-function countBits(bits: number): number {
-  return bits.toString(2).replaceAll('0', '').length
 }

@@ -48,7 +48,7 @@ export function encodeLeavingResidual(
 
 /**
  * Decodes a vector. Returns undefined unless the bytes are a valid encoding of exactly `length`
- * values.
+ * finite values.
  */
 export function decodeValues(
   bytes: Uint8Array,
@@ -56,13 +56,26 @@ export function decodeValues(
   compression: Compression,
 ): Vector | undefined {
   if (compression === 'none') {
-    const isComplete = bytes.length === length * Float32Array.BYTES_PER_ELEMENT
-
-    // The bytes are copied, because a Float32Array must be aligned.
-    return isComplete ? new Float32Array(new Uint8Array(bytes).buffer) : undefined
+    return decodeExact(bytes, length)
   }
 
   return compression === 'int8' ? decodeInt8(bytes, length) : decodeTop(bytes, length)
+}
+
+function decodeExact(bytes: Uint8Array, length: number): Vector | undefined {
+  if (bytes.length !== length * Float32Array.BYTES_PER_ELEMENT) {
+    return undefined
+  }
+
+  // The bytes are copied, because a Float32Array must be aligned.
+  const values = new Float32Array(new Uint8Array(bytes).buffer)
+  for (let i = 0; i < length; i++) {
+    if (!Number.isFinite(values[i])) {
+      return undefined
+    }
+  }
+
+  return values
 }
 
 const toDataView = ({ buffer, byteOffset, length }: Uint8Array) =>

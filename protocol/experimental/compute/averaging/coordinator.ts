@@ -7,20 +7,12 @@
 import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
 import { randomU32 } from '../../../core/base/machine-interface.ts'
 import { type Frame, NO_BASE_HASH } from '../frames.ts'
-import { GATHER_MS_MAX } from '../limits.ts'
 import { orderMembers } from './grid.ts'
 import { planRound } from './plan.ts'
-import { downloadAllowanceMs } from './timeouts.ts'
+import { gatherMs } from './timeouts.ts'
 import type { AveragingContext, ReadyPeer } from './types.ts'
 import { median } from './vectors.ts'
 
-/**
- * Once half of the expected peers are ready, the coordinator waits this long for the rest before it
- * starts the round.
- */
-const GRACE_MS = 2_000
-/** Interval at which a coordinator sends heartbeats to waiting peers. */
-const HEARTBEAT_INTERVAL_MS = 500
 /**
  * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further
  * requests are dropped as `rate-limited`.
@@ -36,12 +28,7 @@ const GROUPS_KNOWN_MAX = 1_024
 type Group = Omit<Frame<'group'>, 'kind' | 'ticket'>
 
 /** The peers that are waiting for the next group of one tag. */
-interface Gathering {
-  readonly ready: Map<string, ReadyPeer>
-  /** When the group is formed from whoever is ready by then. */
-  closesAtMs: number
-  heartbeatAtMs: number
-}
+type Gathering = Map<string, ReadyPeer & { readonly waitsUntilMs: number }>
 
 export class Coordinator {
   readonly #context: AveragingContext
@@ -54,38 +41,30 @@ export class Coordinator {
   }
 
   get wakeAtMs(): number {
-    const deadlines = [...this.#gatherings.values()].map(({ closesAtMs, heartbeatAtMs }) =>
-      Math.min(closesAtMs, heartbeatAtMs),
-    )
-
-    return Math.min(...deadlines)
+    return Math.min(...[...this.#gatherings.values()].map(closesAtMs))
   }
 
   /** Adds a peer to those who wait for the next group. */
   addReadyPeer(peer: string, frame: Frame<'ready'>): void {
     const { nowMs, emit } = this.#context
-    const { tag, vectorLength } = frame
-    const peerGatherings = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
+    const { tag } = frame
+    const peerGatherings = [...this.#gatherings.values()].filter((ready) => ready.has(peer))
     if (peerGatherings.length >= GATHERINGS_PER_PEER_MAX) {
       return emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
-    const gathering = this.#gatherings.get(tag) ?? {
-      ready: new Map(),
-      closesAtMs: nowMs + GATHER_MS_MAX + downloadAllowanceMs(vectorLength),
-      heartbeatAtMs: nowMs + HEARTBEAT_INTERVAL_MS,
-    }
-
+    // Only a modified client reports no examples. Its group would refuse to divide by that.
+    const examples = Math.max(1, frame.examples)
+    const gathering: Gathering = this.#gatherings.get(tag) ?? new Map()
+    gathering.set(peer, { ...frame, peer, examples, waitsUntilMs: nowMs + gatherMs(frame) })
     this.#gatherings.set(tag, gathering)
-    gathering.ready.set(peer, { ...frame, peer })
-    this.#sendHeartbeat(peer, tag)
   }
 
   removeReadyPeer(peer: string, tag: string): void {
-    this.#gatherings.get(tag)?.ready.delete(peer)
+    this.#gatherings.get(tag)?.delete(peer)
 
     // The peer may have cancelled because we seemed unresponsive. Show that it can use us again.
-    this.#sendHeartbeat(peer, tag)
+    this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'coordinatorAlive', tag } })
   }
 
   /** Groups formed by other coordinators are remembered too, in case this peer has to take over. */
@@ -93,45 +72,20 @@ export class Coordinator {
     this.#lastGroups.set(group.tag, group)
   }
 
-  /** Forms the groups that are complete or out of time, and sends the heartbeats that are due. */
+  /** Forms the groups that are complete or out of time. */
   advance(): void {
     for (const [tag, gathering] of this.#gatherings) {
-      this.#removeAbsentPeers(gathering)
+      for (const peer of gathering.keys()) {
+        if (!this.#isPresent(peer)) {
+          gathering.delete(peer)
+        }
+      }
 
-      if (gathering.ready.size === 0) {
+      const isComplete = this.#expectedPeers(tag).every((peer) => gathering.has(peer))
+      if (gathering.size === 0) {
         this.#gatherings.delete(tag)
-      } else {
-        this.#advanceGathering(tag, gathering)
-      }
-    }
-  }
-
-  #removeAbsentPeers({ ready }: Gathering): void {
-    for (const peer of ready.keys()) {
-      if (!this.#isPresent(peer)) {
-        ready.delete(peer)
-      }
-    }
-  }
-
-  #advanceGathering(tag: string, gathering: Gathering): void {
-    const { nowMs } = this.#context
-    const { ready } = gathering
-    const expected = this.#expectedPeers(tag)
-    const readyCount = expected.filter((peer) => ready.has(peer)).length
-
-    // In the first round we do not wait for half, as most peers may not be averaging this vector.
-    const isFirstRound = !this.#lastGroups.has(tag)
-    if (isFirstRound || 2 * readyCount >= expected.length) {
-      this.#beginGracePeriod(tag, gathering)
-    }
-
-    if (readyCount === expected.length || nowMs >= gathering.closesAtMs) {
-      this.#formGroup(tag, [...ready.values()])
-    } else if (nowMs >= gathering.heartbeatAtMs) {
-      gathering.heartbeatAtMs = nowMs + HEARTBEAT_INTERVAL_MS
-      for (const peer of ready.keys()) {
-        this.#sendHeartbeat(peer, tag)
+      } else if (isComplete || this.#context.nowMs >= closesAtMs(gathering)) {
+        this.#closeGathering(tag, gathering)
       }
     }
   }
@@ -145,23 +99,43 @@ export class Coordinator {
     return known.filter((peer) => this.#isPresent(peer) && !skippedCoordinators.has(peer))
   }
 
-  /** Brings the deadline forward. Calling this again never postpones it. */
-  #beginGracePeriod(tag: string, gathering: Gathering): void {
-    // New members of the last group may still be downloading its base, and get extra time.
-    const last = this.#lastGroups.get(tag)
-    const hadBase = last !== undefined && last.baseHash !== NO_BASE_HASH
-    const isDownloading = hadBase && last.members.some(({ hasBase }) => !hasBase)
-    const lengths = [...gathering.ready.values()].map(({ vectorLength }) => vectorLength)
-    const extraMs = isDownloading ? downloadAllowanceMs(median(lengths)) : 0
-
-    const graceEndsAtMs = this.#context.nowMs + GRACE_MS + extraMs
-    gathering.closesAtMs = Math.min(gathering.closesAtMs, graceEndsAtMs)
-  }
-
-  #formGroup(tag: string, ready: ReadyPeer[]): void {
-    const { self, random, emit } = this.#context
+  /** Refuses the vectors that have the wrong length, and forms a group from the others. */
+  #closeGathering(tag: string, gathering: Gathering): void {
+    const vectorLength = this.#chooseLength(tag, gathering)
     this.#gatherings.delete(tag)
 
+    for (const [peer, ready] of gathering) {
+      if (ready.vectorLength !== vectorLength) {
+        const frame = { kind: 'wrongLength', tag, ticket: ready.ticket, vectorLength } as const
+        this.#context.emit({ kind: 'send', to: peer, frame })
+        gathering.delete(peer)
+      }
+    }
+
+    if (gathering.size > 0) {
+      this.#formGroup(tag, vectorLength, [...gathering.values()])
+    }
+  }
+
+  /**
+   * The previous group's length holds until all of its members have left or changed theirs, so that
+   * newcomers cannot end a training. Otherwise the most common length wins, and then the earliest.
+   */
+  #chooseLength(tag: string, gathering: Gathering): number {
+    const last = this.#lastGroups.get(tag)
+    const keepsLength = (peer: string) =>
+      !gathering.has(peer) || gathering.get(peer)!.vectorLength === last?.vectorLength
+    if (last !== undefined && this.#expectedPeers(tag).some(keepsLength)) {
+      return last.vectorLength
+    }
+
+    const lengths = [...gathering.values()].map(({ vectorLength }) => vectorLength)
+    const countOf = (length: number) => lengths.filter((each) => each === length).length
+    return lengths.reduce((best, length) => (countOf(length) > countOf(best) ? length : best))
+  }
+
+  #formGroup(tag: string, vectorLength: number, ready: ReadyPeer[]): void {
+    const { self, random, emit } = this.#context
     const { baseHash, lastRound } = chooseBase(ready, self)
 
     // Sorting makes the order independent of who was ready first.
@@ -169,12 +143,14 @@ export class Coordinator {
     const plan = planRound(orderMembers(ready, lastRound))
     const members = plan.members.map((member) => ({
       peer: member.peer,
+      examples: member.examples,
       uplinkKbps: member.uplinkKbps,
       hasBase: member.baseHash === baseHash,
     }))
 
     const groupId = randomU32(random)
-    const group: Group = { ...plan, members, tag, groupId, round: lastRound + 1, baseHash }
+    const round = lastRound + 1
+    const group: Group = { ...plan, members, tag, groupId, round, vectorLength, baseHash }
     this.rememberGroup(group)
 
     for (const { peer, ticket } of ready) {
@@ -182,13 +158,14 @@ export class Coordinator {
     }
   }
 
-  #sendHeartbeat(to: string, tag: string): void {
-    this.#context.emit({ kind: 'send', to, frame: { kind: 'coordinatorAlive', tag } })
-  }
-
   #isPresent(peer: string): boolean {
     return peer === this.#context.self || this.#context.peers.has(peer)
   }
+}
+
+/** The group is formed from whoever is ready when the first peer's wait ends. */
+function closesAtMs(gathering: Gathering): number {
+  return Math.min(...[...gathering.values()].map(({ waitsUntilMs }) => waitsUntilMs))
 }
 
 /**

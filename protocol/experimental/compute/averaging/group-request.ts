@@ -1,17 +1,20 @@
 // Before each round of averaging, a peer asks one peer of the room, the *coordinator*, to put it in
 // a group. This class is one such request, which series.ts makes. It sends `ready`, and turns to
-// another coordinator if the first stays silent or takes too long. The answer is a `group` frame.
+// another coordinator if the first leaves or takes too long. The answer is a `group` frame.
 //
 // A *tag* identifies the vector, and all peers derive the same coordinator from it.
 
 import { randomU32 } from '../../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
-import { GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
-import { downloadAllowanceMs } from './timeouts.ts'
+import { RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
+import { gatherMs } from './timeouts.ts'
 import type { AveragingContext } from './types.ts'
 
-/** A coordinator is replaced if it sends nothing for this long. */
-const COORDINATOR_SILENCE_MS = 2_000
+/**
+ * A coordinator is replaced if it has not answered this long after our wait has ended. Its silence
+ * before that means nothing, because its own training may be blocking its thread.
+ */
+const ANSWER_MS_MAX = 2_000
 
 /** What a `ready` frame says about our vector. */
 interface VectorDescription {
@@ -19,6 +22,8 @@ interface VectorDescription {
   /** The number of the last round that we have completed. */
   readonly lastRound: number
   readonly vectorLength: number
+  readonly examples: number
+  readonly waitMs: number
   /** True if the values are sent without compression. */
   readonly isExact: boolean
   /** The hash of the previous average, if we have one. */
@@ -37,9 +42,7 @@ export class GroupRequest {
   readonly #contacted: string[] = []
   /** Coordinators that have let this request time out. We never ask them again. */
   readonly #failedCoordinators = new Set<string>()
-  /** When the coordinator counts as silent, unless it sends another heartbeat. */
-  #silentAtMs = Infinity
-  /** When we give up on the coordinator even if it keeps sending heartbeats. */
+  /** When we give up on the coordinator. */
   #giveUpAtMs = Infinity
 
   constructor(context: AveragingContext, vector: VectorDescription) {
@@ -49,7 +52,7 @@ export class GroupRequest {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#silentAtMs, this.#giveUpAtMs)
+    return this.#giveUpAtMs
   }
 
   get #coordinator(): string | undefined {
@@ -80,8 +83,7 @@ export class GroupRequest {
       return
     }
 
-    const reason = nowMs < this.#giveUpAtMs ? 'silent' : 'slow'
-    skippedCoordinators.skip(coordinator, reason, nowMs)
+    skippedCoordinators.skip(coordinator, nowMs)
 
     // `skippedCoordinators` forgives a peer that recovers. This request never does, so that a peer
     // that fails again and again cannot keep it waiting for ever.
@@ -100,22 +102,14 @@ export class GroupRequest {
 
   #ask(coordinator: string): void {
     const { nowMs, emit } = this.#context
-    const gatherMsMax = GATHER_MS_MAX + downloadAllowanceMs(this.#vector.vectorLength)
 
     this.#contacted.push(coordinator)
-    this.#silentAtMs = nowMs + COORDINATOR_SILENCE_MS
-    this.#giveUpAtMs = this.#silentAtMs + gatherMsMax
+    this.#giveUpAtMs = nowMs + gatherMs(this.#vector) + ANSWER_MS_MAX
     emit({ kind: 'send', to: coordinator, frame: this.#readyFrame() })
   }
 
-  noteHeartbeat(from: string): void {
-    if (from === this.#coordinator) {
-      this.#silentAtMs = this.#context.nowMs + COORDINATOR_SILENCE_MS
-    }
-  }
-
-  isAnsweredBy(from: string, group: Frame<'group'>): boolean {
-    return group.ticket === this.#ticket && this.#contacted.includes(from)
+  isAnsweredBy(from: string, answer: Frame<'group' | 'wrongLength'>): boolean {
+    return answer.ticket === this.#ticket && this.#contacted.includes(from)
   }
 
   /** If an earlier coordinator has answered after all, we withdraw from the current one. */

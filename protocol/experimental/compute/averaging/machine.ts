@@ -82,7 +82,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
         const series =
           this.#series.get(input.tag) ?? new Series(this.#context, input.tag, input.compression)
         this.#series.set(input.tag, series)
-        return series.begin(input.vector)
+        return series.begin(input)
       }
 
       case 'abort':

@@ -16,7 +16,7 @@ import type {
   StepValues,
   Vector,
 } from './types.ts'
-import { addInPlace, scaleInPlace } from './vectors.ts'
+import { addInPlace, scaleInPlace, shareOf } from './vectors.ts'
 
 export class Ring implements Exchange {
   readonly schedule = 'ring'
@@ -33,9 +33,9 @@ export class Ring implements Exchange {
     this.#setup = setup
     this.#members = setup.group.members.map(({ peer }) => peer)
     this.#position = this.#members.indexOf(context.self)
-    // Each member divides its values up front, so that the sum is the mean.
+    // Each member weights its values up front, so that the sum is the mean.
     this.#mean = setup.contribution
-    scaleInPlace(this.#mean, 1 / this.#members.length)
+    scaleInPlace(this.#mean, shareOf(setup.group, context.self))
     this.#beganAtMs = context.nowMs
     this.#sendToNext()
   }

@@ -13,10 +13,17 @@ import { AVERAGE_ATTEMPTS_MAX } from '../limits.ts'
 import { viewAsBytes } from './compression.ts'
 import { EarlyValues } from './early-values.ts'
 import { GroupRequest } from './group-request.ts'
-import { deinterleave, interleave } from './interleave.ts'
 import { Round } from './round.ts'
-import type { Base } from './start-exchange.ts'
-import type { AveragingContext, Compression, FrameForMember, Vector } from './types.ts'
+import type { Base, Residual } from './start-exchange.ts'
+import type {
+  AverageRequest,
+  AveragingContext,
+  AveragingFailure,
+  Compression,
+  FrameForMember,
+  Vector,
+} from './types.ts'
+import { shareOf } from './vectors.ts'
 
 interface AwaitingGroup {
   readonly kind: 'awaitingGroup'
@@ -26,9 +33,7 @@ interface AwaitingGroup {
 
 type CallState = AwaitingGroup | { readonly kind: 'inRound'; readonly round: Round }
 
-interface Call {
-  /** The application's vector. If it is to be compressed, its values are interleaved. */
-  readonly vector: Vector
+interface Call extends AverageRequest {
   readonly beganAtMs: number
   attempts: number
   sentBytes: number
@@ -48,7 +53,7 @@ export class Series {
    * The part of our last contribution that did not reach the average, because compression dropped
    * it or it arrived late. It is added to our next contribution.
    */
-  #residual: Vector | undefined
+  #residual: Residual | undefined
   /** Peers that have downloaded the base in this round. Each may do so only once. */
   readonly #servedPeers = new Set<string>()
   #lastRoundNumber = 0
@@ -71,16 +76,13 @@ export class Series {
 
   // ---- inputs -----------------------------------------------------------------------------------
 
-  begin(values: Vector): void {
-    // Compressed rounds scale down any segment of the vector that changes unusually fast. We mix
-    // the values first, so that the segments of an honest vector all change at a similar rate.
-    const vector = this.#compression === 'none' ? values : interleave(values)
+  begin(request: AverageRequest): void {
     this.#call = {
-      vector,
+      ...request,
       beganAtMs: this.#context.nowMs,
       attempts: 1,
       sentBytes: 0,
-      state: this.#requestGroup(vector),
+      state: this.#requestGroup(request),
     }
   }
 
@@ -109,9 +111,19 @@ export class Series {
     const { state } = call
     switch (frame.kind) {
       case 'coordinatorAlive':
-        if (state.kind === 'awaitingGroup') {
-          state.request.noteHeartbeat(from)
+        return true
+
+      case 'wrongLength':
+        if (state.kind !== 'awaitingGroup' || !state.request.isAnsweredBy(from, frame)) {
+          return false
         }
+
+        state.request.onAnswered(from)
+        this.#reject({
+          kind: 'wrongLength',
+          length: call.vector.length,
+          groupLength: frame.vectorLength,
+        })
         return true
 
       case 'group':
@@ -148,13 +160,21 @@ export class Series {
     }
   }
 
-  #requestGroup({ length }: Vector): AwaitingGroup {
+  /** A vector with a new length starts without a base. */
+  #basesFor({ length }: Vector): readonly Base[] {
+    return this.#bases.filter(({ vector }) => vector.length === length)
+  }
+
+  #requestGroup({ vector, examples, waitMs }: AverageRequest): AwaitingGroup {
+    const { length } = vector
     const request = new GroupRequest(this.#context, {
       tag: this.#tag,
       lastRound: this.#lastRoundNumber,
       vectorLength: length,
+      examples,
+      waitMs,
       isExact: this.#compression === 'none',
-      baseHash: this.#bases[0]?.hash ?? NO_BASE_HASH,
+      baseHash: this.#basesFor(vector)[0]?.hash ?? NO_BASE_HASH,
     })
 
     return { kind: 'awaitingGroup', request, earlyValues: new EarlyValues(length) }
@@ -176,9 +196,11 @@ export class Series {
       return false
     }
 
+    const bases = this.#basesFor(call.vector)
+    const lacksExamples = group.members.some(({ examples }) => examples === 0)
     const hasDuplicates = names.size < group.members.length
-    const discardsOurBase = this.#bases.length > 0 && group.baseHash === NO_BASE_HASH
-    if (!names.has(self) || hasDuplicates || discardsOurBase) {
+    const discardsOurBase = bases.length > 0 && group.baseHash === NO_BASE_HASH
+    if (!names.has(self) || lacksExamples || hasDuplicates || discardsOurBase) {
       return false
     }
 
@@ -188,7 +210,7 @@ export class Series {
       group,
       compression: this.#compression,
       vector: call.vector,
-      bases: this.#bases,
+      bases,
       residual: this.#residual,
       send: (to, frame) => this.#send(to, frame),
     })
@@ -211,20 +233,27 @@ export class Series {
         return this.#resolve(call, round, status.mean)
 
       case 'newBase':
-        this.#bases = [status.base, ...this.#bases.slice(0, 1)]
-        this.#residual = status.residual
-        return this.#resolve(call, round, deinterleave(status.base.vector))
+        this.#bases = [status.base, ...this.#basesFor(call.vector).slice(0, 1)]
+        this.#residual = status.residual && {
+          values: status.residual,
+          share: shareOf(round.group, this.#context.self),
+        }
+        return this.#resolve(call, round, status.base.vector.slice())
     }
   }
 
   #retry(call: Call): void {
     if (call.attempts < AVERAGE_ATTEMPTS_MAX) {
       call.attempts++
-      call.state = this.#requestGroup(call.vector)
+      call.state = this.#requestGroup(call)
     } else {
-      this.#call = undefined
-      this.#context.emit({ kind: 'reject', tag: this.#tag })
+      this.#reject({ kind: 'roundsFailed' })
     }
+  }
+
+  #reject(failure: AveragingFailure): void {
+    this.#call = undefined
+    this.#context.emit({ kind: 'reject', tag: this.#tag, failure })
   }
 
   #resolve({ sentBytes, beganAtMs }: Call, { group, schedule }: Round, vector: Vector): void {

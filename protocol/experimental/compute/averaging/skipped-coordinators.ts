@@ -3,29 +3,25 @@
 
 export const SKIP_COORDINATOR_MS = 60_000
 
-/** The coordinator has sent nothing at all, or has sent heartbeats but never formed a group. */
-type SkipReason = 'silent' | 'slow'
-
 export class SkippedCoordinators {
-  readonly #skips = new Map<string, { readonly reason: SkipReason; readonly untilMs: number }>()
+  /** When each skip ends. */
+  readonly #skips = new Map<string, number>()
 
   has(peer: string): boolean {
     return this.#skips.has(peer)
   }
 
-  skip(peer: string, reason: SkipReason, nowMs: number): void {
-    this.#skips.set(peer, { reason, untilMs: nowMs + SKIP_COORDINATOR_MS })
+  skip(peer: string, nowMs: number): void {
+    this.#skips.set(peer, nowMs + SKIP_COORDINATOR_MS)
   }
 
-  /** A peer that was skipped only for its silence is used again as soon as we hear from it. */
+  /** A peer is used again as soon as we hear from it. */
   markAlive(peer: string): void {
-    if (this.#skips.get(peer)?.reason === 'silent') {
-      this.#skips.delete(peer)
-    }
+    this.#skips.delete(peer)
   }
 
   forgetExpired(nowMs: number): void {
-    for (const [peer, { untilMs }] of this.#skips) {
+    for (const [peer, untilMs] of this.#skips) {
       if (nowMs >= untilMs) {
         this.#skips.delete(peer)
       }

@@ -17,11 +17,18 @@ import type {
   StepValues,
   Vector,
 } from './types.ts'
-import { addInPlace, subtractInPlace } from './vectors.ts'
+import { addInPlace, shareOf, subtractInPlace } from './vectors.ts'
 
 export interface Base {
   readonly vector: Vector
   readonly hash: string
+}
+
+/** The part of our previous contribution that did not reach the mean. */
+export interface Residual {
+  readonly values: Vector
+  /** Our weight in that round. The values keep it, even if we have another weight by now. */
+  readonly share: number
 }
 
 export interface RoundSetup {
@@ -30,8 +37,7 @@ export interface RoundSetup {
   readonly vector: Vector
   /** The bases that we hold, newest first. */
   readonly bases: readonly Base[]
-  /** The part of our previous contribution that did not reach the mean. */
-  readonly residual: Vector | undefined
+  readonly residual: Residual | undefined
   send(to: string, frame: Frame<'values'>): void
 }
 
@@ -46,7 +52,7 @@ export function startExchange(context: AveragingContext, setup: RoundSetup): Exc
     setup.send(to, { kind: 'values', tag, groupId, ...values })
 
   if (setup.compression !== 'none') {
-    return new Butterfly(context, { group, send, ...prepareCompressed(setup) })
+    return new Butterfly(context, { group, send, ...prepareCompressed(setup, context.self) })
   }
 
   const exact: ExchangeSetup = {
@@ -61,7 +67,7 @@ export function startExchange(context: AveragingContext, setup: RoundSetup): Exc
   return isRing ? new Ring(context, exact) : new Butterfly(context, exact)
 }
 
-function prepareCompressed(setup: RoundSetup): Omit<ExchangeSetup, 'group' | 'send'> {
+function prepareCompressed(setup: RoundSetup, self: string): Omit<ExchangeSetup, 'group' | 'send'> {
   const { group, compression, vector, bases, residual } = setup
 
   // `top` sends only the largest values. That suits changes, but would lose most of a whole vector.
@@ -80,7 +86,7 @@ function prepareCompressed(setup: RoundSetup): Omit<ExchangeSetup, 'group' | 'se
   subtractInPlace(contribution, ownBase.vector)
 
   if (residual !== undefined) {
-    addInPlace(contribution, residual)
+    addInPlace(contribution, residual.values, residual.share / shareOf(group, self))
   }
 
   return { compression, contribution, contributes: true }

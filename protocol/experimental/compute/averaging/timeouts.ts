@@ -1,5 +1,6 @@
 // How long the peers that average a vector wait for each other's data.
 
+import type { ReadyPeer } from './types.ts'
 import { UPLINK_KBPS_ASSUMED } from './uplinks.ts'
 
 /** A transfer has stalled if nothing arrives for this multiple of its estimated duration. */
@@ -27,10 +28,14 @@ export function stallDeadlineMs(transfer: Transfer): number {
 }
 
 /**
- * A peer that joins a group has to download the group's previous average. Returns how long the
- * others allow for that, which is twice the expected time.
+ * Returns how long a peer waits for its group. The others may still be busy with the transfers of
+ * their last round, of which the longest is a new peer's download of the previous average. So we
+ * add twice the expected time of that download to what the application has asked for.
  */
-export function downloadAllowanceMs(vectorLength: number): number {
+export function gatherMs({
+  waitMs,
+  vectorLength,
+}: Pick<ReadyPeer, 'waitMs' | 'vectorLength'>): number {
   const bits = 32 * vectorLength
-  return (2 * bits) / UPLINK_KBPS_ASSUMED
+  return waitMs + (2 * bits) / UPLINK_KBPS_ASSUMED
 }

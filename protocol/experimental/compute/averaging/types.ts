@@ -16,7 +16,7 @@ export type Schedule = 'butterfly' | 'ring'
 
 export type FrameForCoordinator = Frame<'ready' | 'cancelReady'>
 export type FrameForMember = Frame<
-  'coordinatorAlive' | 'group' | 'values' | 'baseRequest' | 'baseData'
+  'coordinatorAlive' | 'group' | 'wrongLength' | 'values' | 'baseRequest' | 'baseData'
 >
 export type AveragingFrame = FrameForCoordinator | FrameForMember
 
@@ -46,17 +46,30 @@ export interface AveragingConfig {
   progressAtMs(): number
 }
 
+/** The arguments of one call of `average`. */
+export interface AverageRequest {
+  /** The machine takes ownership of the vector. */
+  readonly vector: Vector
+  /** The vector's weight in the mean. */
+  readonly examples: number
+  /** How long to wait for the other peers. */
+  readonly waitMs: number
+}
+
+export type AveragingFailure =
+  /** Too many rounds in a row have failed. */
+  | { readonly kind: 'roundsFailed' }
+  | { readonly kind: 'wrongLength'; readonly length: number; readonly groupLength: number }
+
 export type AveragingInput =
   /** A peer has started or stopped taking part in the room's computations. */
   | { readonly kind: 'peer'; readonly peer: string; readonly isPresent: boolean }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: AveragingFrame }
-  /** The machine takes ownership of the vector. */
-  | {
+  | ({
       readonly kind: 'average'
       readonly tag: string
-      readonly vector: Vector
       readonly compression: Compression
-    }
+    } & AverageRequest)
   | { readonly kind: 'abort'; readonly tag: string }
   /** The answer to a `hash` effect. */
   | {
@@ -91,8 +104,7 @@ export type AveragingEffect =
       readonly vector: Vector
       readonly report: RoundReport
     }
-  /** Too many rounds in a row have failed. */
-  | { readonly kind: 'reject'; readonly tag: string }
+  | { readonly kind: 'reject'; readonly tag: string; readonly failure: AveragingFailure }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
 /** The state that the averaging machine shares with its components. */
@@ -126,9 +138,7 @@ export interface ExchangeSetup {
 
 export type ExchangeStatus =
   | { readonly kind: 'running' }
-  /**
-   * Without compression the mean must be exact, so the exchange fails if any values are missing.
-   */
+  /** An exchange of whole vectors, unlike one of changes, fails if any values are missing. */
   | { readonly kind: 'failed' }
   /** With compression, `residual` is the part of our contribution that did not reach the mean. */
   | { readonly kind: 'done'; readonly mean: Vector; readonly residual?: Vector }
