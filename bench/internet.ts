@@ -21,7 +21,7 @@ export interface Internet {
   readonly caveat?: string
   readonly stunUrls: readonly string[]
   /** Returns what Playwright needs to start a browser on this device. */
-  launchOptions(device: Device): Promise<LaunchOptions>
+  launchOptions(device: Device | `guest${number}`): Promise<LaunchOptions>
   /** Makes the server listen, and returns its address and port as each device sees them. */
   expose(server: Server): Promise<Record<Device, string>>
   /** Blocks UDP for a page of the guest that has not loaded yet, until the result is disposed. */
@@ -56,10 +56,14 @@ const obstacleToEmulation = cached(async () => {
   return obstacle
 })
 
-/** Connects the guest under the given conditions. A host at any distance has fibre. */
+/**
+ * Connects the guest under the given conditions, and likewise any further ones, from `guest1` on.
+ * A host at any distance has fibre.
+ */
 export async function openInternet(
   stack: AsyncDisposableStack,
   guest: Conditions,
+  guestCount = 1,
 ): Promise<Internet> {
   const conditions = { guest, host: guest.roundTripMs === 0 ? guest : FIBRE }
   if (guest.isLoopback) {
@@ -68,7 +72,8 @@ export async function openInternet(
 
   const obstacle = await obstacleToEmulation()
   if (obstacle === undefined) {
-    return emulate(stack, conditions)
+    const others = Array.from({ length: guestCount - 1 }, (_, i) => [`guest${i + 1}`, guest])
+    return emulate(stack, { ...conditions, ...Object.fromEntries(others) })
   }
 
   if (guest.lossPercent !== undefined) {
@@ -81,7 +86,7 @@ export async function openInternet(
 
 async function emulate(
   stack: AsyncDisposableStack,
-  conditions: Record<Device, Conditions>,
+  conditions: Record<string, Conditions>,
 ): Promise<Internet> {
   progress.show('starting the emulated network')
 
@@ -89,7 +94,7 @@ async function emulate(
   // another run.
   process.env.NATLAB = `waypostbench${process.pid}`
   stack.use(cleanUpAfter('test/nat/emulator/natlab down'))
-  await natlab('up', 'guest=port-restricted', 'host=port-restricted')
+  await natlab('up', ...Object.keys(conditions).map((device) => `${device}=port-restricted`))
 
   for (const [device, each] of Object.entries(conditions)) {
     if (each.roundTripMs > 0) {

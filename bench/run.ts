@@ -25,6 +25,7 @@ import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicSubscribers } from './subscribers.ts'
 import { topicFanOut } from './topics.ts'
+import { training } from './training.ts'
 import { slowUplink } from './uplink.ts'
 
 /** The scenarios that users meet. They run by default. */
@@ -58,6 +59,7 @@ const ALL: readonly Benchmark[] = [
   joinNewRoom,
   joinNewVisitor,
   ...scaling,
+  training,
   ...compute,
   relayLowLoad,
   relaySaturation,

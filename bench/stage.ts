@@ -41,11 +41,12 @@ export async function openStage<Name extends Library>(
   libraries: readonly Name[],
   guest: Conditions,
   edgeSettings: Worker['settings'] = {},
+  guestCount = 1,
 ): Promise<Stage<Name>> {
   installFolder('bench/competitors')
   await buildPages(libraries.map((library) => pageOf(app, library)))
 
-  const internet = await openInternet(stack, guest)
+  const internet = await openInternet(stack, guest, guestCount)
 
   progress.show('starting the servers')
   const ports = await byName(libraries, (library) => {
