@@ -19,6 +19,7 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
       'test/examples/examples.browser.test.ts',
       'test/examples/types.build.test.ts',
       'test/examples/workspace.build.test.ts',
+      'test/project/docs/docs-code.test.ts',
     ],
   },
   {

@@ -1,6 +1,7 @@
 // What people do in each example before its screenshot. A scene returns the page to photograph.
 
 import type { Page } from 'playwright-core'
+import { drawDigit } from '../../test/examples/handwriting.ts'
 import { createPage, draw, notesOf, serveFonts, signUp } from '../../test/examples/nextjs-app.ts'
 import { click, converse, furnishWorkspace, type Open, shows } from './stage.ts'
 
@@ -174,6 +175,17 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     await shows(fox, 'Sent to')
     await panda.setInputFiles('[type=file]', file('Tickets.pdf', 184_000))
     await shows(fox, 'Received from')
+
+    return fox
+  },
+
+  async training(open) {
+    const fox = await open('Curious Fox')
+    await shows(fox, '4 peers')
+    await open('Calm Panda', { hash: await fox.evaluate(() => location.hash) })
+    await fox.getByText(/Round [2-6]\d\d · 4/).waitFor({ timeout: 180_000 })
+    await click(fox, 'Pause')
+    await drawDigit(fox, 3)
 
     return fox
   },

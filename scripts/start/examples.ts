@@ -23,6 +23,7 @@ export const GALLERY: readonly Example[] = [
   { name: 'editor', summary: 'An encrypted document that accepts edits offline.' },
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
+  { name: 'training', summary: 'Peers train a neural network to read handwritten digits.' },
   { name: 'publish', summary: 'A public note in the DHT, which outlasts its author’s visit.' },
   { name: 'worker', summary: 'Your own server routes beside the edge.', hasServer: true },
   { name: 'partykit', summary: 'An auction that a PartyKit server decides.', hasServer: true },

@@ -15,6 +15,7 @@ import { openClient } from '../support/clients/clients.ts'
 import { blockWebrtc, goesOffline, TestBrowser } from '../support/pages/browser.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
 import { expectAccessible } from './accessibility.ts'
+import { drawDigit } from './handwriting.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser
@@ -404,3 +405,37 @@ it('the file-drop example receives into memory if the browser cannot write files
   await expectToSave(receiver, 'notes.txt', bytes)
   expect(await countStoredFiles(receiver)).toBe(0)
 })
+
+it('the training example learns unseen digits for a lone visitor, and outlasts the first tab', async () => {
+  const percent = async (page: Page, model: string) =>
+    Number.parseFloat(await page.locator(`#${model}`).innerText())
+  const learns = (page: Page) =>
+    expect.poll(() => percent(page, 'together'), { timeout: 120_000 }).toBeGreaterThan(88)
+
+  const first = await open('training/')
+  await learns(first)
+  expect(await percent(first, 'alone')).toBeLessThan(35)
+
+  await button(first, 'Pause').click()
+  await button(first, '4').press('Enter')
+  await shows(first, '#announcement', /together: \d.*alone: [012]/)
+  await drawDigit(first, 3, 0.5)
+  await shows(first, '#guess-together', '3')
+  await expectAccessible(first, 'training')
+
+  // A new visitor replaces a helper, and resumes the training.
+  const second = await open(`training/${hashOf(first)}`)
+  const countHelpers = () => second.locator('#peers li', { hasText: 'Helper' }).count()
+  await shows(second, '#challenge', '3, 4')
+  await learns(second)
+  await expect.poll(countHelpers).toBe(2)
+
+  await first.close()
+  await expect.poll(countHelpers).toBe(3)
+  const round = async () => Number((await second.locator('#round').innerText()).split(' ')[1])
+  const roundAtTakeover = await round()
+  await expect.poll(round, { timeout: 60_000 }).toBeGreaterThan(roundAtTakeover + 10)
+  await shows(second, '#round', '4 peers')
+  await learns(second)
+  expect(await second.locator('#error').textContent()).toBe('')
+}, 300_000)

@@ -51,6 +51,8 @@ declare global {
 }
 `
 
+const MODULES = { ...ENTRY_POINTS, '@tensorflow/*': 'examples/node_modules/@tensorflow/*' }
+
 const generated = Object.keys(ENTRY_POINTS).map((entryPoint) =>
   join('docs', 'reference', fileOf(entryPoint)),
 )
@@ -173,7 +175,7 @@ function problemsIn(
       // Strict mode is off by default, because most examples are JavaScript without annotations.
       strict,
       paths: Object.fromEntries(
-        Object.entries(ENTRY_POINTS).map(([name, path]) => [name, [join(root, path)]]),
+        Object.entries(MODULES).map(([name, path]) => [name, [join(root, path)]]),
       ),
     }
 
