@@ -48,7 +48,7 @@ const waitIfPaused = sharePause(room)
 room.on('state', showStatus)
 room.on('change', () => showPeers(room, test))
 
-const compute = await openCompute(room, { timeoutMs: Infinity }).catch(fail)
+const compute = await room.ready.then(() => openCompute(room)).catch(fail)
 compute.on('round', ({ number, peers }) => {
   $('#round').textContent = `Round ${number} · ${peers} ${peers === 1 ? 'peer' : 'peers'}`
 })

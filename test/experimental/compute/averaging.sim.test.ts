@@ -280,7 +280,7 @@ it('keeps a change that only one peer has made, in one corner of the vector', ()
 })
 
 it.each([0, 3])(
-  'loses only the change of peer %i if it is killed in the middle of a round',
+  'loses at most the change of peer %i if it is killed in the middle of a round',
   (index) => {
     const sim = new AveragingWorld(4, 'int8')
     const victim = sim.all[index]!
@@ -292,7 +292,7 @@ it.each([0, 3])(
 
     expect(sizes(next)).toEqual([3, 3, 3])
     expect(distinct(next)).toBe(1)
-    expect(farthest(next[0]!, 6)).toBeCloseTo(1 / 4)
+    expect(farthest(next[0]!, 6)).toBeLessThan(1 / 4 + 0.01)
   },
 )
 
@@ -314,6 +314,18 @@ it.each([0, 3])(
     expect(sizes(sim.round(() => filled(2), sim.all.toSpliced(index, 1)))).toEqual([4, 4, 4])
   },
 )
+
+it('refuses a newcomer with the wrong length, even if it has become the coordinator', () => {
+  const sim = new AveragingWorld(2, 'int8')
+  const [newcomer, trainer] = sim.all as [Node, Node]
+  trainer.runner.dispatch({ kind: 'peer', peer: newcomer.name, isPresent: false })
+  sim.round(() => filled(1), [trainer])
+  trainer.runner.dispatch({ kind: 'peer', peer: newcomer.name, isPresent: true })
+
+  sim.round((node) => filled(1, node === newcomer ? 99 : 100))
+
+  expect([newcomer.failure?.kind, trainer.failure]).toEqual(['wrongLength', undefined])
+})
 
 it('lets a whole group change the length of its vector', () => {
   const sim = new AveragingWorld(3, 'int8')

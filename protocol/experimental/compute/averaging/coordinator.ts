@@ -129,7 +129,10 @@ export class Coordinator {
       return last.vectorLength
     }
 
-    const lengths = [...gathering.values()].map(({ vectorLength }) => vectorLength)
+    // If we are new ourselves, we have not seen that group, but can tell who has averaged before.
+    const ready = [...gathering.values()]
+    const veterans = ready.filter(({ lastRound }) => lastRound > 0)
+    const lengths = (veterans.length > 0 ? veterans : ready).map(({ vectorLength }) => vectorLength)
     const countOf = (length: number) => lengths.filter((each) => each === length).length
     return lengths.reduce((best, length) => (countOf(length) > countOf(best) ? length : best))
   }
