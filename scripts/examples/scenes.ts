@@ -181,8 +181,6 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
 
   async training(open) {
     const fox = await open('Curious Fox')
-    await shows(fox, '4 peers')
-    await open('Calm Panda', { hash: await fox.evaluate(() => location.hash) })
     await fox.getByText(/Round [2-6]\d\d · 4/).waitFor({ timeout: 180_000 })
     await click(fox, 'Pause')
     await drawDigit(fox, 3)
