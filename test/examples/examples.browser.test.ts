@@ -45,8 +45,12 @@ afterAll(async () => {
   await edge?.stop()
 })
 
+/** The first page waits for Vite to bundle all examples' packages, including TensorFlow.js. */
+const LOAD_MS_MAX = 120_000
+
 async function open(path: string): Promise<Page> {
   const page = await browser.emptyPage()
+  page.setDefaultNavigationTimeout(LOAD_MS_MAX)
   await page.goto(`${server.resolvedUrls?.local[0]}${path}`)
   return page
 }
@@ -426,8 +430,8 @@ it('the training example learns unseen digits for a lone visitor, and outlasts t
   // A new visitor replaces a helper, and resumes the training.
   const second = await open(`training/${hashOf(first)}`)
   const countHelpers = () => second.locator('#peers li', { hasText: 'Helper' }).count()
-  await shows(second, '#challenge', '3, 4')
   await learns(second)
+  await shows(second, '#challenge', '3, 4')
   await expect.poll(countHelpers).toBe(2)
 
   await first.close()
