@@ -54,6 +54,8 @@ declare global {
 }
 `
 
+const MODULES = { ...ENTRY_POINTS, '@tensorflow/*': 'examples/node_modules/@tensorflow/*' }
+
 const generated = Object.keys(ENTRY_POINTS).map((entryPoint) =>
   join('docs', 'reference', fileOf(entryPoint)),
 )
@@ -176,7 +178,7 @@ function problemsIn(
       // Strict mode is off by default, because most examples are JavaScript without annotations.
       strict,
       paths: Object.fromEntries(
-        Object.entries(ENTRY_POINTS).map(([name, path]) => [name, [join(root, path)]]),
+        Object.entries(MODULES).map(([name, path]) => [name, [join(root, path)]]),
       ),
     }
 
