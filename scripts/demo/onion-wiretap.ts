@@ -46,7 +46,7 @@ export class Wiretap {
     const host = getFeatureHost(waypost, 'private')
     const { suite } = host
     this.name = name
-    this.id = waypost.id
+    this.id = host.self.id
     this.#suite = suite
 
     const keyPair = async (seed: Uint8Array) => {
