@@ -3,6 +3,7 @@
 // from one in a drawer, so it gets mail until it is removed or replaced. Nothing is allowed for the
 // time that has passed, or for the number of past messages, edits, sessions or devices.
 
+import { MAIL_SESSIONS_MAX } from '../../../../protocol/mail/limits.ts'
 import type { Costs } from './costs.ts'
 import type { Inventory } from './office.ts'
 import { MAIL_PER_SESSION, type Workplace } from './workplace.ts'
@@ -27,8 +28,11 @@ const BUNDLE_BYTES = 8_000
 const ENVELOPE_BYTES = 16_384
 /** The average message waits for this share of a month before it expires. */
 const WAITING_SHARE = 0.4
-/** What each sender stores for a device that does not answer, which is mostly its introduction. */
-const SESSION_BYTES = 15_000
+/**
+ * What each sender stores for a device that does not answer: one introduction, and a session for
+ * each time that an introduction has expired, up to the limit.
+ */
+const SESSION_BYTES = 9_150 + MAIL_SESSIONS_MAX * 2_560
 const CONTACTS = 4
 
 export interface Month {
