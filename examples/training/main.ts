@@ -13,6 +13,7 @@ import { announceGuesses, plot, showGuesses, showPeers } from './view.ts'
 const ROUNDS_PER_TEST = 5
 /** A short rest in each round keeps the page responsive, and the chart slow enough to watch. */
 const REST_MS = 50
+const HOST_CHECK_MS = 100
 
 function fail(error: Error): never {
   showStatus('closed', error)
@@ -56,6 +57,12 @@ compute.on('round', ({ number, peers }) => {
 function countVisitorsByShard(): number[] {
   const visitors = room.everyone.filter(({ presence }) => !presence.isHelper)
   return SHARDS.map((_, i) => visitors.filter(({ presence }) => presence.shard === i).length)
+}
+
+// If the host's tab is suspended, we know neither its digits nor its model. So we wait until it
+// returns, or until we take its place.
+while (!room.host?.isSelf && room.host?.presence.shard === undefined) {
+  await new Promise((resolve) => setTimeout(resolve, HOST_CHECK_MS))
 }
 
 const counts = countVisitorsByShard()

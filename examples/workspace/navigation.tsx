@@ -43,7 +43,7 @@ export function Navigation({ me, room, documents, unread, offers }: Props) {
         <button
           type="button"
           className="menu quiet"
-          aria-label="Menu"
+          aria-label={news > 0 ? `Menu, ${news} unread` : 'Menu'}
           aria-expanded={isMenuOpen}
           onClick={() => setMenuOpen(!isMenuOpen)}
         >

@@ -14,12 +14,14 @@ import { temporaryFolder } from '../support/platforms/programs.ts'
 
 /**
  * Maps the source file of each entry point to its specifier. The entry points under `waypost/edge`
- * run only in workerd.
+ * run only in workerd, and `waypost/vite` only in a build, which test/apps covers.
  */
 export const ENTRY_POINTS = new Map(
   Object.entries(manifest.exports).flatMap(([name, target]) => {
     const path =
-      typeof target === 'string' ? undefined : /dist\/(?!edge\/)(.+)\.js$/.exec(target.default)?.[1]
+      typeof target === 'string'
+        ? undefined
+        : /dist\/(?!edge\/|cli\/vite)(.+)\.js$/.exec(target.default)?.[1]
     return path === undefined
       ? []
       : [[join(root, `${path}.ts`), `waypost${name.slice(1)}`] as const]

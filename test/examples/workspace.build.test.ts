@@ -2,7 +2,7 @@
 // lone visitor on each kind of host, and then as two people with two devices each. The tests of a
 // group are one story, and each continues where the previous one ended.
 import { createHash, randomBytes } from 'node:crypto'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -46,9 +46,10 @@ afterAll(async () => {
   app?.remove()
 })
 
-/** Gives the current group of tests a new server. */
+/** Gives the current group of tests a new server, without the data that Vite has kept. */
 function useServer(start: () => Promise<RunningApp>): void {
   beforeAll(async () => {
+    rmSync(join(app.folder, '.wrangler/state'), { recursive: true, force: true })
     server = await start()
   })
 

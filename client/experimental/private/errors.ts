@@ -28,7 +28,7 @@ export function findObstacle(
     const layerSizes = LAYERS.map((layer) => `${hopsIn(listed, layer).length} ${layer}`).join(', ')
     const hint =
       hops < HOPS_MIN
-        ? `Set \`hop: true\` on computers that stay online. Each layer needs ${LAYER_HOPS_MIN} hops (now: ${layerSizes}).`
+        ? `Run \`npx waypost peer <edge> --hop\` on computers that stay online. Each layer needs ${LAYER_HOPS_MIN} hops (now: ${layerSizes}).`
         : 'Open the routes when your app starts, so that everyone who is online counts as a user.'
 
     return new WaypostError('too-few-peers', problem, { hint })

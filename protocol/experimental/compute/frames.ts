@@ -41,6 +41,8 @@ const FRAME = t.union({
     /** True if the values are sent without compression. */
     isExact: t.flag,
     baseHash: text,
+    /** How many rounds of two or more peers have gone into that base. */
+    sharedRounds: t.u32,
     // The remaining fields describe the sender's links. What it has not measured yet is 0.
     uplinkKbps: t.u32,
     slowestRoundTripMs: t.u16,
@@ -52,6 +54,16 @@ const FRAME = t.union({
   coordinatorAlive: { tag: text },
   /** Takes back a `ready` frame. */
   cancelReady: { tag: text },
+  /** The coordinator asks who has a base for a newcomer, in case no holder becomes ready. */
+  baseQuery: { tag: text },
+  /** Answers `baseQuery`, with the same fields as `ready`. Peers without a base do not answer. */
+  baseOffer: {
+    tag: text,
+    lastRound: t.u32,
+    vectorLength: t.u32,
+    baseHash: text,
+    sharedRounds: t.u32,
+  },
   /** The coordinator's answer to `ready`, which starts a round. */
   group: {
     tag: text,
@@ -62,10 +74,14 @@ const FRAME = t.union({
     round: t.u32,
     vectorLength: t.u32,
     baseHash: text,
+    /** The peers that have this base. They need not be members. */
+    holders: perPeer(text),
+    /** What the members report in their next `ready`, once this round has succeeded. */
+    sharedRounds: t.u32,
     /** True if values travel around a ring, and not from every member to every other. */
     isRing: t.flag,
     estimatedMs: t.u32,
-    members: perPeer(t.record({ peer: text, examples: t.u32, uplinkKbps: t.u32, hasBase: t.flag })),
+    members: perPeer(t.record({ peer: text, examples: t.u32, uplinkKbps: t.u32 })),
   },
   /** The answer to `ready` if the other peers' vectors have another length, which it names. */
   wrongLength: { tag: text, ticket: t.u32, vectorLength: t.u32 },

@@ -52,7 +52,10 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     ada: (code) => ['const bob = await exchange()', code],
     bob: (code) => [before('dm.send', code), 'await exchange((await waypost.ready).id)'],
   },
-  topics: both((code) => [code]),
+  topics: {
+    ...both((code) => [code]),
+    note: 'These messages go through the edge. With the option `mesh: true`, peers gossip them too.',
+  },
   dht: { ada: (code) => [code] },
   agreement: {
     ada: (code) => [WITH_BOB, code, `console.log('verified', decision.key)`],

@@ -105,6 +105,7 @@ function showConsole(frame: Frame): void {
       line.className = level
       line.textContent = values.map(format).join(' ')
       frame.document.querySelector('[role=log]')?.append(line)
+      frame.scrollTo(0, frame.document.documentElement.scrollHeight)
     }
   }
 }

@@ -113,6 +113,44 @@ it('gives a new peer the previous average, and ignores its first vector', () => 
   expect(farthest(outcome!, 6)).toBeLessThan(0.01)
 })
 
+it.each([
+  { veterans: 1, newcomers: 1, areFrozen: false },
+  { veterans: 1, newcomers: 2, areFrozen: false },
+  { veterans: 4, newcomers: 2, areFrozen: false },
+  { veterans: 4, newcomers: 1, areFrozen: true },
+])(
+  'keeps the model of $veterans peers when $newcomers join during their pause (frozen: $areFrozen)',
+  ({ veterans, newcomers, areFrozen }) => {
+    const sim = new AveragingWorld(veterans, 'int8')
+    const modelOf = ({ outcomes }: Node) => outcomes.at(-1)?.vector ?? filled(0)
+    sim.round(() => filled(100))
+
+    const pausing = sim.all
+    const pauseMs = 120_000
+    for (const node of areFrozen ? pausing : []) {
+      node.busyUntilMs = sim.world.nowMs + pauseMs
+    }
+
+    const joining = Array.from({ length: newcomers }, () => sim.add())
+    for (let round = 0; round < 10; round++) {
+      sim.round(modelOf, joining)
+    }
+
+    // The veterans return one at a time, so they are never in the majority at first.
+    sim.world.runs(pauseMs)
+    for (const [index, veteran] of pausing.entries()) {
+      sim.average(veteran, modelOf(veteran))
+      sim.world.runs(500)
+      sim.round(modelOf, [...joining, ...pausing.slice(0, index)])
+      sim.world.runs(2_000)
+    }
+
+    for (const { outcomes } of sim.all) {
+      expect(farthest(outcomes.at(-1)!, 100)).toBeLessThan(0.01)
+    }
+  },
+)
+
 it('makes a new peer reject a forged average and load it from another peer', () => {
   const sim = new AveragingWorld(3, 'int8')
   sim.round(() => filled(5))

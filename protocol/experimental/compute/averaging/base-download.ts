@@ -1,5 +1,5 @@
 // A round of averaging yields only the mean change since the group's previous average, the *base*.
-// A member that lacks the base downloads it during the round, from one member at a time. round.ts
+// A member that lacks the base downloads it during the round, from one holder at a time. round.ts
 // drives the download, and checks the hash of what arrives.
 
 import type { Frame } from '../frames.ts'
@@ -7,7 +7,7 @@ import { decodeValues } from './compression.ts'
 import { stallDeadlineMs } from './timeouts.ts'
 import type { AveragingContext, Vector } from './types.ts'
 
-/** A request to one member. */
+/** A request to one holder. */
 interface Attempt {
   readonly from: string
   readonly beganAtMs: number
@@ -18,7 +18,7 @@ interface Attempt {
 export class BaseDownload {
   readonly #context: AveragingContext
   readonly #group: Frame<'group'>
-  /** The members that have the base and that we have not asked yet, nearest first. */
+  /** The peers that have the base and that we have not asked yet, nearest first. */
   readonly #sources: string[]
   #attempt: Attempt | undefined
 
@@ -27,9 +27,8 @@ export class BaseDownload {
     const { self, linkTo } = context
     this.#context = context
     this.#group = group
-    this.#sources = group.members
-      .filter(({ peer, hasBase }) => hasBase && peer !== self)
-      .map(({ peer }) => peer)
+    this.#sources = group.holders
+      .filter((peer) => peer !== self)
       .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
   }
 
@@ -46,7 +45,7 @@ export class BaseDownload {
     })
   }
 
-  /** Asks the next member, unless the current one may still deliver. Fails if none is left. */
+  /** Asks the next holder, unless the current one may still deliver. Fails if none is left. */
   advance(): 'failed' | 'running' {
     const { peers, nowMs, emit } = this.#context
     if (this.#attempt !== undefined && nowMs < this.wakeAtMs && peers.has(this.#attempt.from)) {

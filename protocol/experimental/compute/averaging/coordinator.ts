@@ -27,8 +27,15 @@ const GROUPS_KNOWN_MAX = 1_024
 /** What all members are told. Each `group` frame also repeats its recipient's own ticket. */
 type Group = Omit<Frame<'group'>, 'kind' | 'ticket'>
 
-/** The peers that are waiting for the next group of one tag. */
-type Gathering = Map<string, ReadyPeer & { readonly waitsUntilMs: number }>
+/** What a peer has said about its base, in `ready` or in `baseOffer`. */
+type Holder = Pick<ReadyPeer, 'peer' | 'baseHash' | 'lastRound' | 'sharedRounds' | 'vectorLength'>
+
+/** The preparation of the next group of one tag. */
+interface Gathering {
+  readonly ready: Map<string, ReadyPeer & { readonly waitsUntilMs: number }>
+  /** The answers to `baseQuery`. They count only if none of the ready peers has a base. */
+  readonly offers: Map<string, Holder>
+}
 
 export class Coordinator {
   readonly #context: AveragingContext
@@ -48,20 +55,38 @@ export class Coordinator {
   addReadyPeer(peer: string, frame: Frame<'ready'>): void {
     const { nowMs, emit } = this.#context
     const { tag } = frame
-    const peerGatherings = [...this.#gatherings.values()].filter((ready) => ready.has(peer))
+    const peerGatherings = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
     if (peerGatherings.length >= GATHERINGS_PER_PEER_MAX) {
       return emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
     // Only a modified client reports no examples. Its group would refuse to divide by that.
     const examples = Math.max(1, frame.examples)
-    const gathering: Gathering = this.#gatherings.get(tag) ?? new Map()
-    gathering.set(peer, { ...frame, peer, examples, waitsUntilMs: nowMs + gatherMs(frame) })
+    const { ready } = this.#gatherings.get(tag) ?? this.#openGathering(frame)
+    ready.set(peer, { ...frame, peer, examples, waitsUntilMs: nowMs + gatherMs(frame) })
+  }
+
+  #openGathering({ tag, isExact, baseHash }: Frame<'ready'>): Gathering {
+    const { self, peers, emit } = this.#context
+    const gathering: Gathering = { ready: new Map(), offers: new Map() }
     this.#gatherings.set(tag, gathering)
+
+    // The peers that have trained so far may pause for longer than a newcomer waits.
+    if (!isExact && baseHash === NO_BASE_HASH) {
+      for (const to of [self, ...peers]) {
+        emit({ kind: 'send', to, frame: { kind: 'baseQuery', tag } })
+      }
+    }
+
+    return gathering
+  }
+
+  addOffer(peer: string, frame: Frame<'baseOffer'>): void {
+    this.#gatherings.get(frame.tag)?.offers.set(peer, { ...frame, peer })
   }
 
   removeReadyPeer(peer: string, tag: string): void {
-    this.#gatherings.get(tag)?.delete(peer)
+    this.#gatherings.get(tag)?.ready.delete(peer)
 
     // The peer may have cancelled because we seemed unresponsive. Show that it can use us again.
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'coordinatorAlive', tag } })
@@ -75,14 +100,16 @@ export class Coordinator {
   /** Forms the groups that are complete or out of time. */
   advance(): void {
     for (const [tag, gathering] of this.#gatherings) {
-      for (const peer of gathering.keys()) {
+      const { ready, offers } = gathering
+      for (const peer of [...ready.keys(), ...offers.keys()]) {
         if (!this.#isPresent(peer)) {
-          gathering.delete(peer)
+          ready.delete(peer)
+          offers.delete(peer)
         }
       }
 
-      const isComplete = this.#expectedPeers(tag).every((peer) => gathering.has(peer))
-      if (gathering.size === 0) {
+      const isComplete = this.#expectedPeers(tag).every((peer) => ready.has(peer))
+      if (ready.size === 0) {
         this.#gatherings.delete(tag)
       } else if (isComplete || this.#context.nowMs >= closesAtMs(gathering)) {
         this.#closeGathering(tag, gathering)
@@ -104,16 +131,16 @@ export class Coordinator {
     const vectorLength = this.#chooseLength(tag, gathering)
     this.#gatherings.delete(tag)
 
-    for (const [peer, ready] of gathering) {
+    for (const [peer, ready] of gathering.ready) {
       if (ready.vectorLength !== vectorLength) {
         const frame = { kind: 'wrongLength', tag, ticket: ready.ticket, vectorLength } as const
         this.#context.emit({ kind: 'send', to: peer, frame })
-        gathering.delete(peer)
+        gathering.ready.delete(peer)
       }
     }
 
-    if (gathering.size > 0) {
-      this.#formGroup(tag, vectorLength, [...gathering.values()])
+    if (gathering.ready.size > 0) {
+      this.#formGroup(tag, vectorLength, gathering)
     }
   }
 
@@ -124,22 +151,26 @@ export class Coordinator {
   #chooseLength(tag: string, gathering: Gathering): number {
     const last = this.#lastGroups.get(tag)
     const keepsLength = (peer: string) =>
-      !gathering.has(peer) || gathering.get(peer)!.vectorLength === last?.vectorLength
+      !gathering.ready.has(peer) || gathering.ready.get(peer)!.vectorLength === last?.vectorLength
     if (last !== undefined && this.#expectedPeers(tag).some(keepsLength)) {
       return last.vectorLength
     }
 
     // If we are new ourselves, we have not seen that group, but can tell who has averaged before.
-    const ready = [...gathering.values()]
+    const ready = [...gathering.ready.values()]
     const veterans = ready.filter(({ lastRound }) => lastRound > 0)
     const lengths = (veterans.length > 0 ? veterans : ready).map(({ vectorLength }) => vectorLength)
     const countOf = (length: number) => lengths.filter((each) => each === length).length
     return lengths.reduce((best, length) => (countOf(length) > countOf(best) ? length : best))
   }
 
-  #formGroup(tag: string, vectorLength: number, ready: ReadyPeer[]): void {
+  #formGroup(tag: string, vectorLength: number, gathering: Gathering): void {
     const { self, random, emit } = this.#context
-    const { baseHash, lastRound } = chooseBase(ready, self)
+    const ready = [...gathering.ready.values()]
+
+    const holders = chooseBase(findHolders(gathering, vectorLength), self)
+    const { baseHash = NO_BASE_HASH, sharedRounds = 0 } = holders[0] ?? {}
+    const lastRound = median((holders.length > 0 ? holders : ready).map((peer) => peer.lastRound))
 
     // Sorting makes the order independent of who was ready first.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
@@ -148,12 +179,19 @@ export class Coordinator {
       peer: member.peer,
       examples: member.examples,
       uplinkKbps: member.uplinkKbps,
-      hasBase: member.baseHash === baseHash,
     }))
 
-    const groupId = randomU32(random)
-    const round = lastRound + 1
-    const group: Group = { ...plan, members, tag, groupId, round, vectorLength, baseHash }
+    const group: Group = {
+      ...plan,
+      members,
+      tag,
+      groupId: randomU32(random),
+      round: lastRound + 1,
+      vectorLength,
+      baseHash,
+      holders: holders.map(({ peer }) => peer),
+      sharedRounds: sharedRounds + (members.length > 1 ? 1 : 0),
+    }
     this.rememberGroup(group)
 
     for (const { peer, ticket } of ready) {
@@ -167,34 +205,31 @@ export class Coordinator {
 }
 
 /** The group is formed from whoever is ready when the first peer's wait ends. */
-function closesAtMs(gathering: Gathering): number {
-  return Math.min(...[...gathering.values()].map(({ waitsUntilMs }) => waitsUntilMs))
+function closesAtMs({ ready }: Gathering): number {
+  return Math.min(...[...ready.values()].map(({ waitsUntilMs }) => waitsUntilMs))
+}
+
+function findHolders({ ready, offers }: Gathering, vectorLength: number): Holder[] {
+  const members = [...ready.values()].filter(({ baseHash }) => baseHash !== NO_BASE_HASH)
+
+  return members.length > 0
+    ? members
+    : [...offers.values()].filter((offer) => offer.vectorLength === vectorLength)
 }
 
 /**
- * Chooses the base that most peers share. If no base is shared by more than a third of the peers
- * that have one, the coordinator prefers its own.
+ * Returns the holders of the base with which the group goes on. That is one with the most shared
+ * rounds, so that a newcomer who has trained alone cannot outvote a group whose members return one
+ * by one. Of those, the most common wins. If none has more than a third, we prefer our own.
  */
-function chooseBase(
-  ready: readonly ReadyPeer[],
-  self: string,
-): { readonly baseHash: string; readonly lastRound: number } {
-  const medianRound = (peers: readonly ReadyPeer[]) => median(peers.map((peer) => peer.lastRound))
+function chooseBase(allHolders: readonly Holder[], self: string): Holder[] {
+  const mostRounds = Math.max(...allHolders.map(({ sharedRounds }) => sharedRounds))
+  const holders = allHolders.filter(({ sharedRounds }) => sharedRounds === mostRounds)
 
-  const holders = ready.filter(({ baseHash }) => baseHash !== NO_BASE_HASH)
-  if (holders.length === 0) {
-    return { baseHash: NO_BASE_HASH, lastRound: medianRound(ready) }
-  }
+  const camps = [...Map.groupBy(holders, ({ baseHash }) => baseHash).values()]
+  const [best = []] = camps.sort((a, b) => b.length - a.length || b[0]!.lastRound - a[0]!.lastRound)
+  const ours = camps.find((camp) => camp.some(({ peer }) => peer === self))
 
-  const holdersOfSameBase = (holder: ReadyPeer) =>
-    holders.filter(({ baseHash }) => baseHash === holder.baseHash)
-  const mostSharedFirst = (a: ReadyPeer, b: ReadyPeer) =>
-    holdersOfSameBase(b).length - holdersOfSameBase(a).length || b.lastRound - a.lastRound
-
-  const best = holders.toSorted(mostSharedFirst)[0]!
-  const ours = holders.find(({ peer }) => peer === self)
-  const isWidelyShared = 3 * holdersOfSameBase(best).length > holders.length
-  const chosen = isWidelyShared ? best : (ours ?? best)
-
-  return { baseHash: chosen.baseHash, lastRound: medianRound(holdersOfSameBase(chosen)) }
+  const isWidelyShared = 3 * best.length > holders.length
+  return isWidelyShared ? best : (ours ?? best)
 }

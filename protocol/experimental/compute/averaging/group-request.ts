@@ -28,6 +28,7 @@ interface VectorDescription {
   readonly isExact: boolean
   /** The hash of the previous average, if we have one. */
   readonly baseHash: string
+  readonly sharedRounds: number
 }
 
 export class GroupRequest {

@@ -97,13 +97,21 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
     const { skippedCoordinators, emit } = this.#context
     skippedCoordinators.markAlive(from)
 
-    // These two frames are for us as a coordinator, and all others for us as a member.
+    // These three frames are for us as a coordinator, and all others for us as a member.
     if (frame.kind === 'ready') {
       return this.#coordinator.addReadyPeer(from, frame)
     }
 
     if (frame.kind === 'cancelReady') {
       return this.#coordinator.removeReadyPeer(from, frame.tag)
+    }
+
+    if (frame.kind === 'baseOffer') {
+      return this.#coordinator.addOffer(from, frame)
+    }
+
+    if (frame.kind === 'baseQuery') {
+      return this.#series.get(frame.tag)?.offerBase(from)
     }
 
     const isAccepted = this.#series.get(frame.tag)?.receive(from, frame)

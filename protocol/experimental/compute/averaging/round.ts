@@ -151,9 +151,9 @@ export class Round {
 
 function findBase(context: AveragingContext, { group, compression, bases }: RoundSetup): BaseState {
   // In these cases the mean is that of whole vectors, and not of changes.
-  const isAlone = group.members.length === 1
+  const continuesAlone = group.members.length === 1 && bases.length > 0
   const isFirstRound = group.baseHash === NO_BASE_HASH
-  if (compression === 'none' || isFirstRound || isAlone) {
+  if (compression === 'none' || isFirstRound || continuesAlone) {
     return { kind: 'unneeded' }
   }
 

@@ -25,6 +25,9 @@ import type {
 } from './types.ts'
 import { shareOf } from './vectors.ts'
 
+/** Within one round or pause, a peer may download the base again only after this long. */
+const SERVE_AGAIN_MS = 30_000
+
 interface AwaitingGroup {
   readonly kind: 'awaitingGroup'
   readonly request: GroupRequest
@@ -54,9 +57,10 @@ export class Series {
    * it or it arrived late. It is added to our next contribution.
    */
   #residual: Residual | undefined
-  /** Peers that have downloaded the base in this round. Each may do so only once. */
-  readonly #servedPeers = new Set<string>()
+  /** When each peer has downloaded the base, since our last round began. */
+  readonly #servedAtMs = new Map<string, number>()
   #lastRoundNumber = 0
+  #sharedRounds = 0
   #call: Call | undefined
 
   constructor(context: AveragingContext, tag: string, compression: Compression) {
@@ -140,6 +144,24 @@ export class Series {
     }
   }
 
+  /** Tells a coordinator which base we have, if any. */
+  offerBase(coordinator: string): void {
+    const [base] = this.#bases
+    if (base === undefined) {
+      return
+    }
+
+    const frame = {
+      kind: 'baseOffer',
+      tag: this.#tag,
+      lastRound: this.#lastRoundNumber,
+      vectorLength: base.vector.length,
+      baseHash: base.hash,
+      sharedRounds: this.#sharedRounds,
+    } as const
+    this.#context.emit({ kind: 'send', to: coordinator, frame })
+  }
+
   /** Passes on the answer to a `hash` effect, which the current round has emitted. */
   onHashComputed(vector: Vector, hash: string): void {
     if (this.#call?.state.kind === 'inRound') {
@@ -175,6 +197,7 @@ export class Series {
       waitMs,
       isExact: this.#compression === 'none',
       baseHash: this.#basesFor(vector)[0]?.hash ?? NO_BASE_HASH,
+      sharedRounds: this.#sharedRounds,
     })
 
     return { kind: 'awaitingGroup', request, earlyValues: new EarlyValues(length) }
@@ -219,7 +242,7 @@ export class Series {
     }
 
     call.state = { kind: 'inRound', round }
-    this.#servedPeers.clear()
+    this.#servedAtMs.clear()
     return true
   }
 
@@ -259,6 +282,7 @@ export class Series {
   #resolve({ sentBytes, beganAtMs }: Call, { group, schedule }: Round, vector: Vector): void {
     this.#call = undefined
     this.#lastRoundNumber = group.round
+    this.#sharedRounds = group.sharedRounds
 
     const report = {
       roundNumber: group.round,
@@ -273,10 +297,13 @@ export class Series {
 
   /** Sends a base to a peer that has requested it, or no data if we cannot or will not. */
   #serveBase(peer: string, hash: string): void {
-    const isRepeat = this.#servedPeers.has(peer)
+    const { nowMs } = this.#context
+    const isRepeat = nowMs < (this.#servedAtMs.get(peer) ?? -Infinity) + SERVE_AGAIN_MS
     const base = isRepeat ? undefined : this.#bases.find((known) => known.hash === hash)
+    if (base !== undefined) {
+      this.#servedAtMs.set(peer, nowMs)
+    }
 
-    this.#servedPeers.add(peer)
     this.#send(peer, {
       kind: 'baseData',
       tag: this.#tag,

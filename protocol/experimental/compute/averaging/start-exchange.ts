@@ -42,16 +42,19 @@ export interface RoundSetup {
 }
 
 export function startExchange(context: AveragingContext, setup: RoundSetup): Exchange {
-  const { group, vector } = setup
+  const { group, vector, compression, bases } = setup
   if (group.members.length === 1) {
-    return exchangeWithNobody(vector)
+    // A newcomer takes over the base unchanged, as it would in a larger group.
+    const isJoining =
+      compression !== 'none' && group.baseHash !== NO_BASE_HASH && bases.length === 0
+    return exchangeWithNobody(isJoining ? new Float32Array(vector.length) : vector)
   }
 
   const { tag, groupId } = group
   const send = (to: string, values: StepValues) =>
     setup.send(to, { kind: 'values', tag, groupId, ...values })
 
-  if (setup.compression !== 'none') {
+  if (compression !== 'none') {
     return new Butterfly(context, { group, send, ...prepareCompressed(setup, context.self) })
   }
 
@@ -92,7 +95,7 @@ function prepareCompressed(setup: RoundSetup, self: string): Omit<ExchangeSetup,
   return { compression, contribution, contributes: true }
 }
 
-/** In a group of one, the mean is our own vector. That is a butterfly with nothing to send. */
+/** In a group of one, the mean is our contribution. That is a butterfly with nothing to send. */
 function exchangeWithNobody(vector: Vector): Exchange {
   return {
     schedule: 'butterfly',

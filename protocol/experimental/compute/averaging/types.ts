@@ -14,11 +14,11 @@ export type Vector = Float32Array<ArrayBuffer>
 /** In a butterfly, every member sends to every other. In a ring, each sends to its neighbour. */
 export type Schedule = 'butterfly' | 'ring'
 
-export type FrameForCoordinator = Frame<'ready' | 'cancelReady'>
+export type FrameForCoordinator = Frame<'ready' | 'cancelReady' | 'baseOffer'>
 export type FrameForMember = Frame<
   'coordinatorAlive' | 'group' | 'wrongLength' | 'values' | 'baseRequest' | 'baseData'
 >
-export type AveragingFrame = FrameForCoordinator | FrameForMember
+export type AveragingFrame = FrameForCoordinator | FrameForMember | Frame<'baseQuery'>
 
 /** A peer that is ready to average, with what it has reported about its vector and links. */
 export type ReadyPeer = Frame<'ready'> & { readonly peer: string }
