@@ -71,6 +71,7 @@ it.each([Number.NaN, Infinity])('rejects uncompressed values that include %f', (
 it('sizes segments by uplink speed, but gives a peer that exaggerates its speed at most twice an equal share', () => {
   const bounds = (...kbps: number[]) => segmentBounds(kbps, 1_000)
 
+  expect(bounds(7_000, 9_000, 10_000, 15_000)).toEqual([0, 250, 500, 750, 1_000])
   expect(bounds(10_000, 10_000, 20_000)).toEqual([0, 250, 500, 1_000])
   expect(bounds(4e9, 5_000, 5_000, 5_000)[1]).toBeLessThanOrEqual(500)
 })

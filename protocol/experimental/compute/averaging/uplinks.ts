@@ -13,13 +13,21 @@ export const UPLINK_KBPS_ASSUMED = 20_000
 export const MEDIAN_KBPS_MIN = 500
 /** No uplink counts as slower than this fraction of the median. */
 const MEDIAN_FRACTION_MIN = 1 / 4
+/**
+ * Measurements of equal uplinks differ by up to this factor. A round lasts as long as its largest
+ * segment needs, so following such noise would only slow it down.
+ */
+const NOISE_FACTOR = 2
 
-/** Returns a plausible rate for each reported one. An unmeasured rate equals the median. */
+/** Returns a plausible rate for each reported one. Most of them equal the median. */
 export function estimateUplinks(reportedKbps: readonly number[]): number[] {
   const ratesKbps = reportedKbps.map((kbps) => kbps || UPLINK_KBPS_ASSUMED)
   const medianKbps = Math.max(MEDIAN_KBPS_MIN, median(ratesKbps))
 
-  return reportedKbps.map((kbps) => Math.max(MEDIAN_FRACTION_MIN * medianKbps, kbps || medianKbps))
+  return reportedKbps.map((kbps) => {
+    const isTypical = kbps > medianKbps / NOISE_FACTOR && kbps < medianKbps * NOISE_FACTOR
+    return kbps === 0 || isTypical ? medianKbps : Math.max(MEDIAN_FRACTION_MIN * medianKbps, kbps)
+  })
 }
 
 /**
