@@ -67,7 +67,7 @@ export type {
   Via,
   Waypost,
 } from './core/api.ts'
-export { createClient } from './create-client.ts'
+export { createClient } from './startup/create-client.ts'
 
 const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
 const openIdentities = async () => (await loadIdentities()).identitiesIn()

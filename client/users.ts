@@ -3,9 +3,9 @@
 
 import type { Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
-import { getClientHandle } from './core/client-handle.ts'
 import { type ReplaceOptions, type ReplaceResult, runReplacement } from './features/users/api.ts'
 import type { DocumentMover } from './features/users/index.ts'
+import { getClientHandle } from './runtime/client-handle.ts'
 
 export {
   acceptKey,
@@ -51,7 +51,7 @@ export async function replaceIdentity(
 /** The chunk is empty if the documents feature has been deleted from the repository. */
 async function loadMover(): Promise<DocumentMover | undefined> {
   const chunk: { moveDocuments?: DocumentMover } = await loadCode(
-    () => import('./document-mover.ts'),
+    () => import('./startup/document-mover.ts'),
   )
   return chunk.moveDocuments
 }

@@ -138,7 +138,7 @@ function groupsFor(use: ClientBundleOptions['use']) {
     // With pure-aead.ts in it, the ciphers that load later import this chunk. Vite would otherwise
     // split off what they share with it, which costs a chat 1.6 kB and two more files.
     groupOf('core', [
-      join(root, 'client/create-client.ts'),
+      join(root, 'client/startup/create-client.ts'),
       join(root, 'protocol/core/crypto/pure-aead.ts'),
     ]),
   ]

@@ -25,7 +25,7 @@ export interface Location {
   readonly tier: Tier
   /**
    * The name of a feature or of a part of the base. It is undefined for the files that assemble a
-   * layer, such as client/create-client.ts.
+   * layer, such as client/startup/create-client.ts.
    */
   readonly part: string | undefined
   /** The folder of that part in this layer. */

@@ -15,7 +15,7 @@ import {
   tryDecodeAnnouncement,
 } from '../../protocol/dht/records/announcement.ts'
 import { SHA2_256, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
-import type { FeatureHost } from '../core/index.ts'
+import type { FeatureHost } from '../host/index.ts'
 import type { AboutPeer, KnownPeer, Provider, Published } from './api.ts'
 import { type ContentAddress, createCid, RAW } from './content/cids.ts'
 import type { ContentProvider } from './content/content-provider.ts'

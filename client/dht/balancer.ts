@@ -23,8 +23,8 @@ import {
   nowMs,
   type Room,
   within,
-} from '../core/index.ts'
-import { TIMER_MAX_MS } from '../core/internals.ts'
+} from '../host/index.ts'
+import { TIMER_MAX_MS } from '../host/internals.ts'
 import type { BalancerRequestOptions, DhtCalls } from './api.ts'
 import { skipUnavailable } from './errors.ts'
 

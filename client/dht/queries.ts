@@ -23,8 +23,8 @@ import {
   type Key,
   recordExpiryMs,
 } from '../../protocol/dht/types.ts'
-import type { FeatureHost } from '../core/index.ts'
-import type { EdgeClock } from '../core/internals.ts'
+import type { FeatureHost } from '../host/index.ts'
+import type { EdgeClock } from '../host/internals.ts'
 import type { Provider } from './api.ts'
 import { unverifiedError } from './errors.ts'
 import {

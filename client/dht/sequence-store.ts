@@ -13,7 +13,7 @@ import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
-import { type Storage, withLock } from '../core/index.ts'
+import { type Storage, withLock } from '../host/index.ts'
 
 /**
  * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used

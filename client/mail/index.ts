@@ -1,12 +1,12 @@
 // Switches mail on, and has the calls for Web Push. Most of their code is loaded on demand.
 
-import { enableFeature, loadCode, type Waypost, whenReady } from '../core/index.ts'
+import { enableFeature, loadCode, type Waypost, whenReady } from '../host/index.ts'
 import type { MailStatus } from './mail.ts'
 import { open, preload } from './router.ts'
 
 export type { MailStatus }
 
-declare module '../core/index.ts' {
+declare module '../host/index.ts' {
   interface FeatureStatus {
     /** Undefined unless the identity is persistent. */
     readonly mail?: MailStatus

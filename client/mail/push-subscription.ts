@@ -8,8 +8,8 @@ import {
   type EdgeRequest,
   type FeatureHost,
   responseError,
-} from '../core/index.ts'
-import { getEdges } from '../core/internals.ts'
+} from '../host/index.ts'
+import { getEdges } from '../host/internals.ts'
 
 const PUSH_ENDPOINT = 'push endpoint'
 

@@ -6,6 +6,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { parseEdgeError, parseJsonBody } from '../../protocol/core/edge/error-response.ts'
+import { getUsers } from '../features/users/index.ts'
 import {
   type EdgeAccess,
   type EdgeRequest,
@@ -13,9 +14,8 @@ import {
   refusalError,
   responseError,
   type Waypost,
-} from '../core/index.ts'
-import { getEdges } from '../core/internals.ts'
-import { getUsers } from '../features/users/index.ts'
+} from '../host/index.ts'
+import { getEdges } from '../host/internals.ts'
 import {
   forgetSubscription,
   rememberSubscription,

@@ -6,6 +6,7 @@ import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
+import { getUsers } from '../features/users/index.ts'
 import {
   checkDuration,
   type FeatureHost,
@@ -16,7 +17,7 @@ import {
   type Via,
   type Waypost,
   within,
-} from '../core/index.ts'
+} from '../host/index.ts'
 import {
   describeRecipient,
   distinctRecipients,
@@ -30,8 +31,7 @@ import {
   parseRecipient,
   type RoutedMessage,
   type RouterPort,
-} from '../core/internals.ts'
-import { getUsers } from '../features/users/index.ts'
+} from '../host/internals.ts'
 import type { Mail } from './mail.ts'
 
 /** Mail gets at least this long to start, so that a message with a short timeout is still sent. */

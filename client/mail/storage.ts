@@ -28,7 +28,7 @@ import {
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import type { OutboxMessage } from '../../protocol/mail/outbox/types.ts'
-import { OUTGOING_MAIL_FOLDER, type Storage } from '../core/index.ts'
+import { OUTGOING_MAIL_FOLDER, type Storage } from '../host/index.ts'
 
 export const PLAINTEXT = OUTGOING_MAIL_FOLDER
 export const OWN_PREKEYS = 'prekeys'

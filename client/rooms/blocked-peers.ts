@@ -8,7 +8,7 @@ import type { Links } from '../core/link/links.ts'
 import type { RoomRegistry } from './room-registry.ts'
 
 /**
- * Each storage key consists of this prefix and the id of a blocked peer. client/user-checks.ts
+ * Each storage key consists of this prefix and the id of a blocked peer. client/startup/user-checks.ts
  * reads the keys back when the client starts.
  */
 export const BLOCKED_PREFIX = 'blocked/'

@@ -1,4 +1,4 @@
-// What the parts of a room need from the client that it belongs to (../core/client.ts).
+// What the parts of a room need from the client that it belongs to (../runtime/client.ts).
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Endpoint } from '../core/base/endpoint.ts'

@@ -60,7 +60,7 @@ const ROOM_EVENTS = [...CHANGE_EVENTS, 'change', 'missed', 'unapproved'] as cons
 /** The lists of a room without members. React compares arrays by identity. */
 const NOBODY: readonly never[] = []
 
-/** What joining needs from the client (../core/client.ts). */
+/** What joining needs from the client (../runtime/client.ts). */
 interface JoiningClient extends ViewServices {
   readonly rooms: RoomRegistry
   /** Returns a number that is higher than that of any earlier join. */
@@ -68,7 +68,7 @@ interface JoiningClient extends ViewServices {
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
 }
 
-/** The client as the application holds it (../core/client-handle.ts). */
+/** The client as the application holds it (../runtime/client-handle.ts). */
 interface RoomOwner extends Starter {
   readonly api: Waypost
   readonly scope: Pick<OpenHandle, 'follow'>

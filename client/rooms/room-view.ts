@@ -60,7 +60,7 @@ export class RoomView implements ApplicationView {
   /** The application sees `shared.state` instead, which changes after this. */
   state: HandleState = 'loading'
   /**
-   * The members whose key is not the one known for their user. ../core/host/feature-registry.ts
+   * The members whose key is not the one known for their user. ../host/feature-registry.ts
    * sets it.
    */
   unapproved: Room['unapproved'] = []

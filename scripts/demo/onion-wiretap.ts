@@ -3,7 +3,7 @@
 // can. The demo can follow a message only because it runs every hop. Ordinary clients record
 // nothing of this, and none of it reaches the edge.
 
-import { getFeatureHost } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/host/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import type { KemKeyPair, Suite } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'

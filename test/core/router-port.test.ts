@@ -2,8 +2,8 @@
 
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../client/core/base/endpoint.ts'
-import type { WaypostClient } from '../../client/core/client.ts'
-import { createRouterPort } from '../../client/core/host/router-port.ts'
+import { createRouterPort } from '../../client/host/router-port.ts'
+import type { WaypostClient } from '../../client/runtime/client.ts'
 
 it('does not call a peer unblocked if the list of blocked peers cannot be read', async () => {
   const failure = new Error('the disk has failed')

@@ -2,10 +2,10 @@
 // they fit within the size limit.
 
 import { describe, expect, it, vi } from 'vitest'
-import type { EdgeAccess } from '../../client/core/index.ts'
-import { getEdges } from '../../client/core/internals.ts'
 import { encodeOwnAnnouncement } from '../../client/dht/announcements.ts'
 import { ownEdges } from '../../client/dht/index.ts'
+import type { EdgeAccess } from '../../client/host/index.ts'
+import { getEdges } from '../../client/host/internals.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { stubHost } from '../support/clients/stub-host.ts'

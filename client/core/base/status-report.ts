@@ -1,5 +1,5 @@
 // The types of `status().report`, the detailed description of a client that goes into a bug report,
-// and the counts of failures in it. ../client.ts builds the report.
+// and the counts of failures in it. ../../runtime/client.ts builds the report.
 
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'

@@ -43,7 +43,7 @@ interface RoomReceiver extends AdmittingRoom {
   readonly channels: StreamChannels<RoomPeer<Fields>>
 }
 
-/** What streams need from the client (../client.ts). */
+/** What streams need from the client (../../runtime/client.ts). */
 export interface StreamsClient {
   readonly parts: ClientParts
   readonly links: Links

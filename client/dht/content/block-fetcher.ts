@@ -24,7 +24,7 @@ import {
   MachineRunner,
   openStream,
   type WaypostStream,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 
 interface BlockFetcherOptions {
   readonly host: FeatureHost

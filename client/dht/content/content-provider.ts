@@ -13,7 +13,7 @@ import {
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { toTtlSeconds } from '../../../protocol/dht/crypto/record-signature.ts'
 import type { DhtDrop } from '../../../protocol/dht/types.ts'
-import type { FeatureHost, WaypostStream } from '../../core/index.ts'
+import type { FeatureHost, WaypostStream } from '../../host/index.ts'
 import type { DhtQueries } from '../queries.ts'
 import { type Republisher, renewAtMs } from '../republisher.ts'
 import type { BlockStore } from './block-store.ts'

@@ -9,7 +9,7 @@ import { hasErrorCode, WaypostError } from '../../../protocol/core/base/errors.t
 import { makeValue, toTtlSeconds } from '../../../protocol/dht/crypto/record-signature.ts'
 import { DHT_TTL_MS_MAX, DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'
 import type { HashCode } from '../../../protocol/dht/types.ts'
-import { type FeatureHost, loadCode, nowMs } from '../../core/index.ts'
+import { type FeatureHost, loadCode, nowMs } from '../../host/index.ts'
 import type { ContentProgress } from '../api.ts'
 import type { DhtQueries } from '../queries.ts'
 import { BLOCK_STORE_BYTES_MAX, type BlockStore, storeFullError } from './block-store.ts'

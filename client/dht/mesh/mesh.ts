@@ -29,15 +29,15 @@ import {
   recordExpiryMs,
   refusal,
 } from '../../../protocol/dht/types.ts'
+import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
 import {
   type FeatureHost,
   getFeatureHost,
   MachineRunner,
   perPeer,
   type Waypost,
-} from '../../core/index.ts'
-import { getConnectivity } from '../../core/internals.ts'
-import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
+} from '../../host/index.ts'
+import { getConnectivity } from '../../host/internals.ts'
 import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
 import {
   providedKeyToItem,

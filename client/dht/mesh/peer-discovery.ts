@@ -12,6 +12,7 @@ import {
 } from '../../../protocol/dht/mesh/discovery/machine.ts'
 import { type RoomPrefix, toRoomName } from '../../../protocol/dht/mesh/discovery/rooms.ts'
 import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
+import type { Holder, HolderListener } from '../../features/connections/index.ts'
 import {
   type Endpoint,
   type FeatureHost,
@@ -20,9 +21,8 @@ import {
   nowMs,
   type SelectiveMeeting,
   setAlarm,
-} from '../../core/index.ts'
-import { getLinks } from '../../core/internals.ts'
-import type { Holder, HolderListener } from '../../features/connections/index.ts'
+} from '../../host/index.ts'
+import { getLinks } from '../../host/internals.ts'
 import { type LocalNode, MEMBER_METADATA } from './node-id.ts'
 
 /** A new link is released if the peer has not sent its mesh hello within this time. */

@@ -4,7 +4,7 @@
 // Keys that begin with `waypost/` are reserved for features. The application never sees their
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
 
-import type { Endpoint, FeatureHost, Waypost } from '../../core/index.ts'
+import type { Endpoint, FeatureHost, Waypost } from '../../host/index.ts'
 import type { Decision } from './api.ts'
 import type { Claimant, Claims } from './claims.ts'
 import type { RunningMember } from './member.ts'

@@ -8,7 +8,7 @@
 // the peers that are preferred as hubs.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../core/index.ts'
+import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../host/index.ts'
 
 /**
  * A list of members. Each is given by its peer id or, on a closed edge, by the id of a user who has

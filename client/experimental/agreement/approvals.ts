@@ -4,7 +4,7 @@
 
 import { isHousekeepingKey } from '../../../protocol/experimental/agreement/keys.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import { Listeners, type OpenHandle, oncePerMicrotask } from '../../core/index.ts'
+import { Listeners, type OpenHandle, oncePerMicrotask } from '../../host/index.ts'
 import type { OpenProposal } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import { isPrivilegedKey } from './keys.ts'

@@ -1,7 +1,7 @@
 // Counts this client's part in agreements, for its reports to the edge.
 
-import { type FeatureHost, oncePer } from '../../core/index.ts'
-import { extendCore } from '../../core/internals.ts'
+import { type FeatureHost, oncePer } from '../../host/index.ts'
+import { extendCore } from '../../host/internals.ts'
 
 type Counts = {
   /** How many decisions this client was entitled to vote on. */

@@ -8,8 +8,8 @@ import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import { ORIGINAL_DEVICE } from '../../../protocol/experimental/agreement/epoch.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
-import type { Endpoint, FeatureHost } from '../../core/index.ts'
 import { getUsers } from '../../features/users/index.ts'
+import type { Endpoint, FeatureHost } from '../../host/index.ts'
 
 /**
  * How a member list names a device. It is one of three things:

@@ -21,7 +21,7 @@ import { AGREEMENT_PING_MS } from '../../../protocol/experimental/agreement/limi
 import { agreementObjectName } from '../../../protocol/experimental/agreement/log-object.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import type { FeatureHost, FeatureSocket, Resource } from '../../core/index.ts'
+import type { FeatureHost, FeatureSocket, Resource } from '../../host/index.ts'
 import type { AgreementEvents, AgreementOptions } from './api.ts'
 import {
   differentAgreementError,

@@ -10,7 +10,7 @@ import {
   foundingValue,
 } from '../../../protocol/experimental/agreement/epoch.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import type { AgreementOptions } from './api.ts'
 import { matchesMembers, type ResolvedMembership } from './members.ts'
 

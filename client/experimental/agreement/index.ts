@@ -18,8 +18,8 @@ import {
   type Room,
   type Waypost,
   whenReady,
-} from '../../core/index.ts'
-import { openSuite } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { openSuite } from '../../host/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'

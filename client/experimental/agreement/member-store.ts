@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import type { VotingRecord } from '../../../protocol/experimental/agreement/member/types.ts'
 import type { Certificate } from '../../../protocol/experimental/agreement/types.ts'
-import { type FeatureHost, type Storage, storageBelow } from '../../core/index.ts'
+import { type FeatureHost, type Storage, storageBelow } from '../../host/index.ts'
 
 /**
  * The stored form of a `VotingRecord`, which keeps us from contradicting our votes after a reload.

@@ -33,7 +33,7 @@ import {
   type SignedProposal,
   VALIDATORS,
 } from '../../../protocol/experimental/agreement/types.ts'
-import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../../core/index.ts'
+import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../../host/index.ts'
 import { Participation } from './consensus-counts.ts'
 import { MemberStore } from './member-store.ts'
 import { UnverifiedFrames } from './unverified-frames.ts'

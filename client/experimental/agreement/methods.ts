@@ -10,7 +10,7 @@ import {
   type FeatureHost,
   type Handle,
   type OpenHandle,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import type { Agreement, AgreementEvents, Decision } from './api.ts'
 import { checkProposal } from './keys.ts'
 import type { RunningMember } from './member.ts'

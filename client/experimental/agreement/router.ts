@@ -1,7 +1,7 @@
 // Passes a client's incoming messages and link changes to all agreements that it has open.
 
-import { type Endpoint, type FeatureHost, oncePer, oncePerMicrotask } from '../../core/index.ts'
-import { getLinks } from '../../core/internals.ts'
+import { type Endpoint, type FeatureHost, oncePer, oncePerMicrotask } from '../../host/index.ts'
+import { getLinks } from '../../host/internals.ts'
 
 interface RoutedAgreement {
   /** Gets the messages for all agreements, and ignores those that are not its own. */

@@ -1,6 +1,6 @@
 // The types of `waypost/experimental/compute`.
 
-import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '../../core/index.ts'
+import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '../../host/index.ts'
 
 /** The part of a `Worker` from `node:worker_threads` that compute uses. */
 export interface NodeWorker {

@@ -28,7 +28,7 @@ import {
   MachineRunner,
   type Resource,
   within,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
 import { checkCount, hashParts, readVector } from './calls.ts'
 import type { Peers } from './peers.ts'

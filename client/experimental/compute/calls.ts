@@ -4,7 +4,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Vector } from '../../../protocol/experimental/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../../protocol/experimental/compute/limits.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 
 /**
  * Validates a vector and returns a copy of it, because the application may change its array during

@@ -7,8 +7,8 @@ import { toHex } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'
-import { type CallOptions, type Storage, withLock } from '../../core/index.ts'
 import type { DhtCalls } from '../../dht/index.ts'
+import { type CallOptions, type Storage, withLock } from '../../host/index.ts'
 
 /**
  * Maximum total size of the checkpoints on one device. It is below the DHT's storage limit of 64

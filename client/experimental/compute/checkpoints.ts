@@ -15,14 +15,14 @@ import {
   viewAsBytes,
 } from '../../../protocol/experimental/compute/averaging/compression.ts'
 import type { Vector } from '../../../protocol/experimental/compute/averaging/types.ts'
+import { type DhtCalls, requireDht } from '../../dht/index.ts'
 import {
   type CallOptions,
   checkOptions,
   type FeatureHost,
   type Transfer,
   within,
-} from '../../core/index.ts'
-import { type DhtCalls, requireDht } from '../../dht/index.ts'
+} from '../../host/index.ts'
 import { readVector } from './calls.ts'
 import { CheckpointStore } from './checkpoint-store.ts'
 import type { Peers } from './peers.ts'

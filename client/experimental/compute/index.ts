@@ -5,6 +5,7 @@
 // its own on that instance, which it can close without affecting the others.
 
 import { WORKERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
+import { yieldToReliableMessages } from '../../features/connections/index.ts'
 import {
   type ApplicationRoom,
   checkOptions,
@@ -17,8 +18,7 @@ import {
   type Resource,
   type Room,
   whenReady,
-} from '../../core/index.ts'
-import { yieldToReliableMessages } from '../../features/connections/index.ts'
+} from '../../host/index.ts'
 import type { Compute, ComputeEvents, ComputeOptions, NodeWorker } from './api.ts'
 import { Averages } from './averages.ts'
 import { checkCount } from './calls.ts'

@@ -8,7 +8,7 @@ import { unlessMalformed } from '../../../protocol/core/base/formats/basic-codec
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
-import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../../core/index.ts'
+import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../../host/index.ts'
 import type { ComputeEvents, MapOptions, ResultInfo } from './api.ts'
 import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'

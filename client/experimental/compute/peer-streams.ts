@@ -6,13 +6,13 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
+import { type HeldLink, hold } from '../../features/connections/index.ts'
 import {
   type Endpoint,
   type FeatureHost,
   openStream,
   type WaypostStream,
-} from '../../core/index.ts'
-import { type HeldLink, hold } from '../../features/connections/index.ts'
+} from '../../host/index.ts'
 import { FRAME_BYTES_MAX, writeFrame } from './stream-frames.ts'
 
 /** The streams that we open to each peer, and the bandwidth class of each. */

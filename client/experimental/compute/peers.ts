@@ -24,8 +24,8 @@ import {
   type FeatureHost,
   nowMs,
   type WaypostStream,
-} from '../../core/index.ts'
-import { getLinks, toContact } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getLinks, toContact } from '../../host/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { PeerStreams } from './peer-streams.ts'
 import { getRoomRouter } from './room-router.ts'

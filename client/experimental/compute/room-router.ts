@@ -3,7 +3,7 @@
 // names its room, to which this file passes the message or stream.
 
 import { type Frame, tryDecodeFrame } from '../../../protocol/experimental/compute/frames.ts'
-import { type Endpoint, type FeatureHost, oncePer, type WaypostStream } from '../../core/index.ts'
+import { type Endpoint, type FeatureHost, oncePer, type WaypostStream } from '../../host/index.ts'
 import { readFrames } from './stream-frames.ts'
 
 export interface RoomReceiver {

@@ -14,7 +14,7 @@ import type {
   JobFailure,
   JobInput,
 } from '../../../protocol/experimental/compute/tasks/types.ts'
-import { MachineRunner, type Resource } from '../../core/index.ts'
+import { MachineRunner, type Resource } from '../../host/index.ts'
 import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
 import type { Peers } from './peers.ts'
 import type { SavedResults } from './saved-results.ts'

@@ -5,7 +5,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import type { FeatureHost, Storage } from '../../core/index.ts'
+import type { FeatureHost, Storage } from '../../host/index.ts'
 import { hashParts } from './calls.ts'
 
 /** Results of an unfinished job are deleted after a week. */

@@ -3,8 +3,8 @@
 // to its result. The peer that runs the task has one from the task's arrival to its answer.
 
 import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
-import type { FeatureHost } from '../../core/index.ts'
-import type { SpanOutcome } from '../../core/internals.ts'
+import type { FeatureHost } from '../../host/index.ts'
+import type { SpanOutcome } from '../../host/internals.ts'
 
 /**
  * Maximum number of open spans in each role. Without a limit, they would pile up if a peer sent

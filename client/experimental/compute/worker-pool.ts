@@ -9,7 +9,7 @@ import {
   type TaskOutcome,
   WorkerScheduler,
 } from '../../../protocol/experimental/compute/worker-scheduler.ts'
-import { MachineRunner } from '../../core/index.ts'
+import { MachineRunner } from '../../host/index.ts'
 import type { NodeWorker } from './api.ts'
 import type { Peers } from './peers.ts'
 import type { TaskRequest, WorkerMessage } from './worker-messages.ts'

@@ -7,7 +7,7 @@ import type {
   NetworkNode,
   TopologyChange,
 } from '../../../protocol/experimental/dag/network-state.ts'
-import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../core/index.ts'
+import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../host/index.ts'
 
 /**
  * The options of `openDag()`. All members must pass the same `validate` and `apply`. Both must be

@@ -11,7 +11,7 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'
 import { unverifiedBytesMax } from '../../../protocol/experimental/dag/limits.ts'
-import type { Endpoint, FeatureHost } from '../../core/index.ts'
+import type { Endpoint, FeatureHost } from '../../host/index.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
 
 /**

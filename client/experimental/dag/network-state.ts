@@ -3,7 +3,7 @@
 // appends what this node observes.
 
 import { applyChange, isValidChange } from '../../../protocol/experimental/dag/network-state.ts'
-import { type CallOptions, checkOptions, getFeatureHost } from '../../core/index.ts'
+import { type CallOptions, checkOptions, getFeatureHost } from '../../host/index.ts'
 import { getAgreementAccess } from '../agreement/index.ts'
 import type { NetworkState, NetworkStateOptions } from './api.ts'
 import { type AnyAgreement, openDag } from './open-dag.ts'

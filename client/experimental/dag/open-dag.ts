@@ -11,7 +11,7 @@ import {
   type Handle,
   type OpenHandle,
   openHandle,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import { type Agreement, getAgreementAccess } from '../agreement/index.ts'
 import type { Dag, DagEvents, DagOptions } from './api.ts'
 import { SharedDag } from './shared-dag.ts'

@@ -1,6 +1,6 @@
 // Passes a client's incoming messages to all DAGs that it has open.
 
-import { type Endpoint, type FeatureHost, oncePer } from '../../core/index.ts'
+import { type Endpoint, type FeatureHost, oncePer } from '../../host/index.ts'
 
 interface RoutedDag {
   /** Gets the messages for all DAGs, and ignores those that are not its own. */

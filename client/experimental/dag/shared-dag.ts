@@ -19,7 +19,7 @@ import {
   type Handle,
   MachineRunner,
   type Resource,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import type { DagEvents, DagOptions, FinalVertex } from './api.ts'
 import { Appender } from './appender.ts'

@@ -8,7 +8,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { Batch } from '../../../protocol/experimental/dag/batch.ts'
 import { type Checkpoint, encodeMessage } from '../../../protocol/experimental/dag/crypto/wire.ts'
-import { type Storage, storageBelow } from '../../core/index.ts'
+import { type Storage, storageBelow } from '../../host/index.ts'
 
 // The storage sorts the numbers in keys numerically. These keys therefore list each checkpoint (0)
 // before the batches that build on it (1), and those before the next checkpoint.

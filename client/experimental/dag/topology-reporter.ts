@@ -14,8 +14,8 @@ import {
   type Observation,
   type TopologyChange,
 } from '../../../protocol/experimental/dag/network-state.ts'
-import type { FeatureHost } from '../../core/index.ts'
-import { getLinks } from '../../core/internals.ts'
+import type { FeatureHost } from '../../host/index.ts'
+import { getLinks } from '../../host/internals.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
 import type { Dag } from './api.ts'
 

@@ -1,7 +1,7 @@
 // The public types of `waypost/experimental/mail-history`.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
+import type { CallOptions, Handle, On, Schema } from '../../host/index.ts'
 
 /** The options of `openMailHistory()`. */
 export interface MailHistoryOptions<Content, Validator = unknown> extends CallOptions {

@@ -6,6 +6,8 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { MAIL_TTL_MAX_MS } from '../../../protocol/mail/limits.ts'
+import { openPrivateDocument, type PrivateDocument } from '../../features/documents/index.ts'
+import { whenLoaded, whenStored } from '../../features/documents/internals.ts'
 import {
   type Channel,
   type ChannelName,
@@ -26,7 +28,7 @@ import {
   type Waypost,
   whenReady,
   within,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import {
   getClientHandle,
   getExtensions,
@@ -36,9 +38,7 @@ import {
   type SchemaResult,
   sendToEach,
   watchSends,
-} from '../../core/internals.ts'
-import { openPrivateDocument, type PrivateDocument } from '../../features/documents/index.ts'
-import { whenLoaded, whenStored } from '../../features/documents/internals.ts'
+} from '../../host/internals.ts'
 import type {
   HistoryMessage,
   MailHistory,

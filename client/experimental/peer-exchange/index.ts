@@ -1,6 +1,6 @@
 // The feature that applications import from `waypost/experimental/network`.
 
-import { enableFeature, type Waypost } from '../../core/index.ts'
+import { enableFeature, type Waypost } from '../../host/index.ts'
 import { open } from './open.ts'
 
 /**

@@ -2,9 +2,9 @@
 // that they know. The exchange starts soon after the first peer connects, or when it is needed.
 
 import { lazy } from '../../../protocol/core/base/promises.ts'
-import { getFeatureHost, type Waypost } from '../../core/index.ts'
-import { getEdges } from '../../core/internals.ts'
 import { extendDht, ownAnnouncement } from '../../dht/index.ts'
+import { getFeatureHost, type Waypost } from '../../host/index.ts'
+import { getEdges } from '../../host/internals.ts'
 import { PeerExchange } from './peer-exchange.ts'
 import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
 

@@ -27,9 +27,9 @@ import type {
   PeerExchangeInput,
   Verification,
 } from '../../../protocol/experimental/peer-exchange/types.ts'
-import { type FeatureHost, MachineRunner, nowMs, perPeer, responseError } from '../../core/index.ts'
-import { getLinks } from '../../core/internals.ts'
 import { type KnownPeer, ownEdges } from '../../dht/index.ts'
+import { type FeatureHost, MachineRunner, nowMs, perPeer, responseError } from '../../host/index.ts'
+import { getLinks } from '../../host/internals.ts'
 import {
   normalizeReferredUrl,
   offerAndSaveReferredEdges,

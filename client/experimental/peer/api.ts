@@ -1,7 +1,7 @@
 // The types of `waypost/experimental/peer`.
 
-import type { Closable, PeerId, ReadyWaypost } from '../../core/index.ts'
 import type { NodeOptions } from '../../features/node/index.ts'
+import type { Closable, PeerId, ReadyWaypost } from '../../host/index.ts'
 import type { PrivateRoutesOptions } from '../private/index.ts'
 
 /**

@@ -2,7 +2,7 @@
 // task that fails is restarted with exponential backoff.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
-import { nowMs } from '../../core/index.ts'
+import { nowMs } from '../../host/index.ts'
 import type { TaskStatus } from './api.ts'
 
 /**

@@ -9,7 +9,7 @@ import {
   type PrivateAddress,
   tryDecodeAddress,
 } from '../../../protocol/experimental/private/address.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import type { OwnAddress } from './own-address.ts'
 
 const CONTACT_PREFIX = 'contact/'

@@ -12,7 +12,7 @@ import type {
   On,
   PeerId,
   Receipt,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 
 /** The options of `openPrivateRoutes()`. `timeoutMs` and `signal` apply to opening the routes. */
 export interface PrivateRoutesOptions extends CallOptions {

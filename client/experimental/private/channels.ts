@@ -24,8 +24,8 @@ import {
   type SendOptions,
   type To,
   type Via,
-} from '../../core/index.ts'
-import { Channels, getOpenHandle, NO_ROOM, refuseUnknown } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { Channels, getOpenHandle, NO_ROOM, refuseUnknown } from '../../host/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import { resolveRecipient } from './recipient.ts'

@@ -1,7 +1,7 @@
 // The services that all parts of private routes share.
 
 import type { Random } from '../../../protocol/core/base/machine-interface.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import type { AddressBook } from './address-book.ts'
 import type { Directory } from './directory.ts'
 import type { EdgeClock } from './edge-clock.ts'

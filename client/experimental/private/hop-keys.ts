@@ -6,7 +6,7 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { signHopRecord } from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import { OLD_KEY_TICKS, POLL_TICKS } from '../../../protocol/experimental/private/limits.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 
 /** The next period's key is published once this fraction of the current period remains. */
 const PUBLISH_AHEAD_FRACTION = 1 / 6

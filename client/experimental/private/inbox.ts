@@ -11,7 +11,7 @@ import {
   openPrivateEnvelope,
 } from '../../../protocol/experimental/private/crypto/envelope.ts'
 import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
-import type { Via } from '../../core/index.ts'
+import type { Via } from '../../host/index.ts'
 import type { RoutesContext } from './context.ts'
 import { messageKey, type SeenMessages } from './seen-messages.ts'
 

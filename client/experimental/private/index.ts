@@ -21,8 +21,8 @@ import {
   type Resource,
   type Waypost,
   whenReady,
-} from '../../core/index.ts'
-import { getEdges, isServer, lockLostError } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getEdges, isServer, lockLostError } from '../../host/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { Directory } from './directory.ts'

@@ -14,7 +14,7 @@ import { privateMailboxId } from '../../../protocol/experimental/private/crypto/
 import { MAILBOX_SALT_BYTES } from '../../../protocol/experimental/private/frames.ts'
 import { ADDRESS_DAYS } from '../../../protocol/experimental/private/limits.ts'
 import { MAIL_PREKEY_ROTATION_MS, MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 
 const STORAGE_KEY = 'own'
 const ADDRESS_LIFETIME_MS = ADDRESS_DAYS * DAY_MS

@@ -8,7 +8,7 @@ import {
   type PrivateAddress,
   tryDecodeAddress,
 } from '../../../protocol/experimental/private/address.ts'
-import type { Contact, To } from '../../core/index.ts'
+import type { Contact, To } from '../../host/index.ts'
 import type { AddressBook } from './address-book.ts'
 
 /** Returns the recipient's newest address. Throws if we know none, or if it has expired. */

@@ -5,7 +5,7 @@ import {
   parseJsonBody,
   responseError,
 } from '../../../protocol/core/edge/error-response.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 
 /**
  * Calls a route under /v1/private, with POST if there is a body. These are background requests, so

@@ -22,8 +22,8 @@ import {
   type HandleEvents,
   type Resource,
   within,
-} from '../../core/index.ts'
-import { getEdges } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getEdges } from '../../host/internals.ts'
 import { AddressSharing } from './address-sharing.ts'
 import type { PrivateStatus } from './api.ts'
 import { PrivateChannels } from './channels.ts'

@@ -5,7 +5,7 @@
 import { Reader, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { EnvelopeBody } from '../../../protocol/experimental/private/crypto/envelope.ts'
-import type { Storage } from '../../core/index.ts'
+import type { Storage } from '../../host/index.ts'
 
 const KEY_PREFIX = 'seen/'
 /** Maximum number of messages to remember. Once one is evicted, it could be replayed. */

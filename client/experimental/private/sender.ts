@@ -31,7 +31,7 @@ import type {
   SenderEffect,
   SenderInput,
 } from '../../../protocol/experimental/private/sender/types.ts'
-import { type CallOptions, MachineRunner, type Via, within } from '../../core/index.ts'
+import { type CallOptions, MachineRunner, type Via, within } from '../../host/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 import { findObstacle, noResponseError } from './errors.ts'
 import { CellSealer, type PrivateItem } from './seal-cell.ts'

@@ -1,6 +1,6 @@
 // The public types of attachments.
 
-import type { Waypost } from '../../core/index.ts'
+import type { Waypost } from '../../host/index.ts'
 
 /**
  * A reference to an encrypted file at the edge. It is plain JSON, so you can store it in a document

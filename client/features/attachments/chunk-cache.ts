@@ -7,7 +7,7 @@
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { type Storage, withLock } from '../../core/index.ts'
+import { type Storage, withLock } from '../../host/index.ts'
 
 export const CACHE_BYTES_MAX = 64 * MIB
 /** A larger file is not cached, because it would push out too many others. */

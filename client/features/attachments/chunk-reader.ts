@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/features/attachments/limits.ts'
 import type { ParsedReference } from '../../../protocol/features/attachments/reference.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
 import { type AttachmentRequest, getWindow, request, requestAhead } from './requests.ts'
 import { isDetachedHere, readQueuedChunk } from './upload-queue.ts'

@@ -16,7 +16,7 @@ import {
 import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
 import { FILE_COMPLETE_STATUS } from '../../../protocol/features/attachments/service.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import type { Attachment } from './api.ts'
 import { type AttachmentRequest, getWindow, type OwningDocument, sendChange } from './requests.ts'
 

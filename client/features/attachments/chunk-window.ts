@@ -8,7 +8,7 @@ import {
   resizeWindow,
   WINDOW_CHUNKS_MIN,
 } from '../../../protocol/features/attachments/window.ts'
-import { nowMs } from '../../core/index.ts'
+import { nowMs } from '../../host/index.ts'
 
 interface Turn {
   readonly start: () => void

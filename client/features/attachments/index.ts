@@ -27,8 +27,8 @@ import {
   oncePer,
   type Waypost,
   whenReady,
-} from '../../core/index.ts'
-import { extendCore } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { extendCore } from '../../host/internals.ts'
 import type {
   Attachment,
   AttachmentCallOptions,

@@ -21,8 +21,8 @@ import {
   refusalError,
   responseError,
   within,
-} from '../../core/index.ts'
-import { getEdges, parseEdgeError, setProgressDeadline } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getEdges, parseEdgeError, setProgressDeadline } from '../../host/internals.ts'
 import type { AttachmentCallOptions } from './api.ts'
 import { ChunkWindow } from './chunk-window.ts'
 

@@ -16,7 +16,7 @@ import {
   QUEUED_FILES_FOLDER,
   type Storage,
   type Waypost,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import type { Attachment } from './api.ts'
 import { evictChunks } from './chunk-cache.ts'
 import { type FileSealer, uploadChunks } from './chunk-upload.ts'

@@ -16,7 +16,7 @@ import {
   parseEndpointKey,
   toEndpointKey,
 } from '../../../protocol/features/connections/frames.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 
 const CONTEXT = utf8('waypost/1 circuit request')
 export const REQUEST = t.record({

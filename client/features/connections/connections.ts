@@ -25,8 +25,8 @@ import {
   type FeatureHost,
   nowMs,
   setAlarm,
-} from '../../core/index.ts'
-import { extendCore, getLinks, getLinkTuning } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { extendCore, getLinks, getLinkTuning } from '../../host/internals.ts'
 import { Circuits } from './circuits.ts'
 import type { Probes } from './paths/probes.ts'
 import { Pool } from './pool.ts'

@@ -16,7 +16,7 @@ import {
   parseEndpointKey,
 } from '../../../protocol/features/connections/frames.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import { deviceCanForward } from './device.ts'
 import type { Traffic } from './traffic.ts'
 

@@ -32,8 +32,8 @@ import {
   oncePerMicrotask,
   type SelectiveMeeting,
   setAlarm,
-} from '../../core/index.ts'
-import { getConnectivity, isServer } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getConnectivity, isServer } from '../../host/internals.ts'
 import { deviceCanForward } from './device.ts'
 
 /** What a peer says about itself in the roster. */

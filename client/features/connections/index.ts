@@ -12,7 +12,7 @@ import {
   type PeerId,
   type Waypost,
   whenReady,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import { getLoader } from './loader.ts'
 import type {
   ConnectionsStatus,
@@ -35,7 +35,7 @@ export type {
   OverlaySendOptions,
 } from './types.ts'
 
-declare module '../../core/index.ts' {
+declare module '../../host/index.ts' {
   interface FeatureStatus {
     /** Undefined until the application or a feature has used this feature. */
     readonly connections?: ConnectionsStatus

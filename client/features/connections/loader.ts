@@ -11,8 +11,8 @@ import {
   nowMs,
   oncePer,
   type Waypost,
-} from '../../core/index.ts'
-import { extendCore, getLinkTuning, type StreamShaper } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { extendCore, getLinkTuning, type StreamShaper } from '../../host/internals.ts'
 import { Probes } from './paths/probes.ts'
 
 /** Returns the client's loader. The first call creates it, which installs the feature. */

@@ -19,8 +19,8 @@ import {
   nowMs,
   oncePerMicrotask,
   setAlarm,
-} from '../../core/index.ts'
-import { extendCore, getLinks, isServer } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { extendCore, getLinks, isServer } from '../../host/internals.ts'
 import type { Circuits } from './circuits.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'

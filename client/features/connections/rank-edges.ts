@@ -4,7 +4,7 @@
 
 import { PROOF_OF_WORK_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
-import { nowMs } from '../../core/index.ts'
+import { nowMs } from '../../host/index.ts'
 
 /** Number of requests that measure an edge's latency and reliability. */
 const SAMPLES = 4

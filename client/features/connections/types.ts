@@ -4,7 +4,7 @@ import type { Priority } from '../../../protocol/core/base/containers/priority-q
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { LinkState } from '../../../protocol/features/connections/manager/machine.ts'
 import type { Conduct, Role, Shape } from '../../../protocol/features/connections/topology/types.ts'
-import type { Endpoint } from '../../core/index.ts'
+import type { Endpoint } from '../../host/index.ts'
 
 /** A direct link that stays open until you release it, as returned by `hold()`. */
 export interface HeldLink extends Disposable {

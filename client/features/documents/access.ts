@@ -25,14 +25,14 @@ import {
   type RoomKey as Grant,
   type RoomKeyRequest,
 } from '../../../protocol/features/documents/room-key.ts'
-import { type EdgeAccess, type FeatureHost, loadCode, responseError } from '../../core/index.ts'
+import { type EdgeAccess, type FeatureHost, loadCode, responseError } from '../../host/index.ts'
 import {
   getEdges,
   getExtensions,
   getReplacement,
   type Identity,
   parseEdgeError,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import { type DocumentTarget, type DocumentUrl, parseId } from './document-url.ts'
 import type { DocumentOrigin } from './list/notes.ts'
 import { hasErased } from './storage/erasures.ts'

@@ -12,7 +12,7 @@ import type {
   PresenceEvents,
   PresenceScope,
   Room,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import type {
   Attachment,
   AttachmentCallOptions,

@@ -20,7 +20,7 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'
-import { Listeners, loadCode, oncePer, type Resource, type Waypost } from '../../core/index.ts'
+import { Listeners, loadCode, oncePer, type Resource, type Waypost } from '../../host/index.ts'
 import {
   asLoadError,
   delayClientUntil,
@@ -32,7 +32,7 @@ import {
   keepTrying,
   openEarlyStorage,
   withDownloadTimeout,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import type { PrivateDocumentEvents, Role } from './api.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { LocalDocument, openDocumentChannel, reportUncaught } from './local-document.ts'

@@ -16,8 +16,8 @@ import {
   shareResource,
   type Waypost,
   within,
-} from '../../core/index.ts'
-import { delayClose, getOpenHandle, getOpenRoom, mergePresence } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { delayClose, getOpenHandle, getOpenRoom, mergePresence } from '../../host/internals.ts'
 import type {
   DocumentOptions,
   PrivateDocument,

@@ -12,8 +12,8 @@ import {
   type Waypost,
   whenReady,
   within,
-} from '../../core/index.ts'
-import { getClientHandle, withDownloadTimeout } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getClientHandle, withDownloadTimeout } from '../../host/internals.ts'
 import type {
   DocumentOptions,
   ListedDocument,

@@ -22,8 +22,8 @@ import {
   QUEUED_FILES_FOLDER,
   type Waypost,
   wallClockMs,
-} from '../../core/index.ts'
-import { type Changes, extendCore, getEdges, isServer } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { type Changes, extendCore, getEdges, isServer } from '../../host/internals.ts'
 import { type DocumentAccess, type FoundDocument, findAccess, getDocumentEdge } from './access.ts'
 import type { DocumentSettings } from './application-document.ts'
 import type { DocumentTarget } from './document-url.ts'

@@ -33,7 +33,7 @@ import {
   nowMs,
   wallClockMs,
   within,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import type { DocumentAccess } from './access.ts'
 import type { QueuedFiles } from './files/queued-files.ts'
 import { type LocalDocument, reportUncaught } from './local-document.ts'

@@ -3,7 +3,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { problemError, SyncFailure } from '../../../protocol/features/documents/problems.ts'
-import type { CallOptions } from '../../core/index.ts'
+import type { CallOptions } from '../../host/index.ts'
 import type { DocumentVersion } from './api.ts'
 import type { Replica } from './replica.ts'
 import { applyAsEdit, Doc, replayIntoDoc, restoringUpdate } from './yjs.ts'

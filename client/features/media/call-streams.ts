@@ -17,8 +17,8 @@ import {
   oncePer,
   type RoomAccess,
   type Waypost,
-} from '../../core/index.ts'
-import { getRooms } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getRooms } from '../../host/internals.ts'
 import type { CallEvents } from './api.ts'
 import type { Blockage } from './blockage.ts'
 

@@ -12,8 +12,8 @@ import {
   RESTARTING_PEERS_MAX,
 } from '../../../protocol/features/media/signals.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
-import { type Endpoint, type FeatureHost, nowMs, type To } from '../../core/index.ts'
-import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../../core/internals.ts'
+import { type Endpoint, type FeatureHost, nowMs, type To } from '../../host/index.ts'
+import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../../host/internals.ts'
 import { Call, type SharedStream } from './call.ts'
 
 /**

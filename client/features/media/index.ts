@@ -14,7 +14,7 @@ import {
   oncePer,
   type Room,
   type Waypost,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import {
   distinctRecipients,
   extendCore,
@@ -22,7 +22,7 @@ import {
   getOpenRoom,
   getRooms,
   SharedResource,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import { enableConnections } from '../connections/index.ts'
 import type { CallEvents, RoomCall, ShareOptions } from './api.ts'
 import type { CallStatus } from './call.ts'
@@ -32,7 +32,7 @@ import { SignalSender } from './signal-sender.ts'
 
 export type { CallBlockedReason, CallEvents, RoomCall, ShareOptions } from './api.ts'
 
-declare module '../../core/index.ts' {
+declare module '../../host/index.ts' {
   interface FeatureStatus {
     /** Undefined until the application has opened a call. */
     readonly media?: readonly CallStatus[]

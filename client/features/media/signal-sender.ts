@@ -3,7 +3,7 @@
 // class holds it, together with all later signals, and tries again in the same order.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Endpoint, FeatureHost } from '../../core/index.ts'
+import type { Endpoint, FeatureHost } from '../../host/index.ts'
 
 const RETRY_MS = 1_000
 /** One negotiation takes a few dozen signals. Beyond this number, further ones are lost. */

@@ -30,13 +30,13 @@ import {
 } from '../../../protocol/features/monitoring/report-schedule.ts'
 import type { ReportedOutsideLink } from '../../../protocol/features/monitoring/telemetry.ts'
 import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
-import { loadCode, nowMs, type Waypost } from '../../core/index.ts'
+import { loadCode, nowMs, type Waypost } from '../../host/index.ts'
 import {
   createReportSource,
   type ReportSource,
   type RoomLink,
   type RoomLinks,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import type { MessageCounts, ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /** First reports are delayed by up to this fraction, so that a crowd does not report at once. */

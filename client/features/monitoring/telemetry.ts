@@ -22,8 +22,8 @@ import {
   type ReportedSpan,
 } from '../../../protocol/features/monitoring/telemetry.ts'
 import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
-import { type Alarm, nowMs, setAlarm } from '../../core/index.ts'
-import type { ReportSource, SpanOutcome, SpanStart, Tracer } from '../../core/internals.ts'
+import { type Alarm, nowMs, setAlarm } from '../../host/index.ts'
+import type { ReportSource, SpanOutcome, SpanStart, Tracer } from '../../host/internals.ts'
 
 export interface ReportSettings {
   readonly reportEveryMs?: number

@@ -1,7 +1,7 @@
 // The types of `waypost/node`.
 
 import type { Transport } from '../../../protocol/features/node/addresses.ts'
-import type { ClientOptions, Closable, On, PeerId } from '../../core/index.ts'
+import type { ClientOptions, Closable, On, PeerId } from '../../host/index.ts'
 
 /** The options of `createClient()` in Node, in addition to those that browsers have. */
 export interface NodeOptions extends ClientOptions {

@@ -17,14 +17,14 @@ import {
   findPortStep,
   predictedCandidates,
 } from '../../../protocol/features/node/port-prediction.ts'
-import { type Endpoint, type FeatureHost, nowMs } from '../../core/index.ts'
+import { type Endpoint, type FeatureHost, nowMs } from '../../host/index.ts'
 import {
   type Connector,
   type DirectPathHost,
   extendCore,
   type NatObservation,
   observeNat,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts, mayDial } from './local-addresses.ts'
 import { NodePath } from './node-path.ts'

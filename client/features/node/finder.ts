@@ -29,8 +29,8 @@ import {
   nowMs,
   oncePer,
   type Waypost,
-} from '../../core/index.ts'
-import { getLinks } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getLinks } from '../../host/internals.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { GroupKey, TAG_BYTES } from './group-key.ts'

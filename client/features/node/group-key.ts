@@ -2,7 +2,7 @@
 // while peers prove to each other that they hold the key itself.
 
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
-import type { Endpoint } from '../../core/index.ts'
+import type { Endpoint } from '../../host/index.ts'
 import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
 
 /** A group's tag is also the key by which the TCP listener routes incoming sockets to it. */

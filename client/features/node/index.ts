@@ -4,6 +4,7 @@
 
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../../protocol/features/node/addresses.ts'
+import { enablePeerExchange } from '../../experimental/peer-exchange/index.ts'
 import {
   type ClientOptions,
   checkOptions,
@@ -11,10 +12,9 @@ import {
   getFeatureHost,
   type ReadyWaypost,
   type Waypost,
-} from '../../core/index.ts'
-import { CLIENT_OPTIONS, createAndStart, LOGIN_OPTIONS } from '../../create-client.ts'
-import { enablePeerExchange } from '../../experimental/peer-exchange/index.ts'
+} from '../../host/index.ts'
 import { openMail } from '../../mail/index.ts'
+import { CLIENT_OPTIONS, createAndStart, LOGIN_OPTIONS } from '../../startup/create-client.ts'
 import { enableConnections } from '../connections/index.ts'
 import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './api.ts'
 import { NodeConnector } from './connector.ts'
@@ -31,7 +31,7 @@ export type {
   PeerSource,
 } from './api.ts'
 
-declare module '../../core/index.ts' {
+declare module '../../host/index.ts' {
   interface FeatureStatus {
     readonly node?: NodeStatus
   }

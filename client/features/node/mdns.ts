@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'
 import type { MulticastDNS, ResponsePacket } from 'multicast-dns'
 import { SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS } from '../../../protocol/features/node/limits.ts'
-import { nowMs } from '../../core/index.ts'
+import { nowMs } from '../../host/index.ts'
 import type { PeerSource } from './api.ts'
 import { interfaceHosts, isOnLink, isSystemPort } from './local-addresses.ts'
 

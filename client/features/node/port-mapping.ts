@@ -21,8 +21,8 @@ import {
   PCP,
   PCP_NONCE_BYTES,
 } from '../../../protocol/features/node/port-mapping.ts'
-import type { Alarm } from '../../core/index.ts'
-import { leaseClockMs, setLeaseAlarm } from '../../core/internals.ts'
+import type { Alarm } from '../../host/index.ts'
+import { leaseClockMs, setLeaseAlarm } from '../../host/internals.ts'
 import type { MappingStatus } from './api.ts'
 
 /**

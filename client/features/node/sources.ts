@@ -2,9 +2,9 @@
 
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../../protocol/features/node/addresses.ts'
-import type { Waypost } from '../../core/index.ts'
-import { leaseClockMs } from '../../core/internals.ts'
 import { requireDht } from '../../dht/index.ts'
+import type { Waypost } from '../../host/index.ts'
+import { leaseClockMs } from '../../host/internals.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { mayDial } from './local-addresses.ts'

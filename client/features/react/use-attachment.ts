@@ -3,7 +3,7 @@
 
 import { useCallback, useEffect, useState } from 'react'
 import type { Attachment } from '../../attachments.ts'
-import { loadCode } from '../../core/index.ts'
+import { loadCode } from '../../host/index.ts'
 import type { Waypost } from '../../index.ts'
 import { useClient } from './provider.ts'
 import { type HookError, useSelected } from './values.ts'

@@ -3,7 +3,7 @@
 import { useContext } from 'react'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { type DeclaredPresence, loadCode, type Room } from '../../core/index.ts'
+import { type DeclaredPresence, loadCode, type Room } from '../../host/index.ts'
 import type {
   DocumentOptions,
   ListedDocument,

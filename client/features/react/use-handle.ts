@@ -4,8 +4,8 @@
 // features that it needs, also from a bundler that keeps all exports of a 'use client' module.
 
 import * as React from 'react'
-import { logToConsole, whenReady } from '../../core/index.ts'
-import { isOnDevice, keepTrying } from '../../core/internals.ts'
+import { logToConsole, whenReady } from '../../host/index.ts'
+import { isOnDevice, keepTrying } from '../../host/internals.ts'
 import {
   type CachedHandle,
   type HandleRequest,

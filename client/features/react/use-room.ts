@@ -9,8 +9,8 @@ import type {
   Fields,
   NameArgument,
   RoomArguments,
-} from '../../core/index.ts'
-import { isOnDevice } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { isOnDevice } from '../../host/internals.ts'
 import type {
   Channel,
   ChannelOptions,

@@ -1,6 +1,6 @@
 // The hook for topics.
 
-import { loadCode } from '../../core/index.ts'
+import { loadCode } from '../../host/index.ts'
 import type { Topic, TopicOptions } from '../topics/index.ts'
 import { useClient } from './provider.ts'
 import { useFeatureHandle } from './use-handle.ts'

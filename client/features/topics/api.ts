@@ -9,7 +9,7 @@ import type {
   HandleOptions,
   On,
   SendOptions,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 
 /**
  * The options of `openTopic()`. Messages that fail the `schema` are neither delivered nor

@@ -28,8 +28,8 @@ import {
   splitMessage,
   type TopicMessage,
 } from '../../../protocol/features/topics/message.ts'
-import type { Contact, FeatureHost, Schema } from '../../core/index.ts'
-import { compress, decompress } from '../../core/internals.ts'
+import type { Contact, FeatureHost, Schema } from '../../host/index.ts'
+import { compress, decompress } from '../../host/internals.ts'
 
 /** A certificate is replaced this long before it expires. */
 const RENEWAL_MARGIN_MS = 60_000

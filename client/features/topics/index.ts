@@ -13,8 +13,8 @@ import {
   type Resource,
   shareResource,
   type Waypost,
-} from '../../core/index.ts'
-import { getOpenHandle, isServer, requireSubtle } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getOpenHandle, isServer, requireSubtle } from '../../host/internals.ts'
 import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 

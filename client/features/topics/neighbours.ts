@@ -19,7 +19,7 @@ import {
   needsOtherGroups,
   REGROUP_MS,
 } from '../../../protocol/features/topics/limits.ts'
-import { type Endpoint, type FeatureHost, loadCode, type Waypost } from '../../core/index.ts'
+import { type Endpoint, type FeatureHost, loadCode, type Waypost } from '../../host/index.ts'
 import type { Overlay } from '../connections/index.ts'
 
 export interface NeighbourPorts {

@@ -25,7 +25,7 @@ import {
   rateFor,
 } from '../../../protocol/features/topics/limits.ts'
 import type { MessageFlags, TopicMessage } from '../../../protocol/features/topics/message.ts'
-import { checkChoice, checkOptions, nowMs, within } from '../../core/index.ts'
+import { checkChoice, checkOptions, nowMs, within } from '../../host/index.ts'
 import type { TopicSendOptions } from './api.ts'
 import { messageTooLargeError, type TopicCodec } from './codec.ts'
 

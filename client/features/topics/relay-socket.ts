@@ -10,7 +10,7 @@ import {
   type TopicFrame,
 } from '../../../protocol/features/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../../protocol/features/topics/limits.ts'
-import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../../core/index.ts'
+import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../../host/index.ts'
 
 interface RelayListener {
   /** Called before each ping. It may return a frame to send along with the ping. */

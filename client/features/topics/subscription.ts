@@ -28,8 +28,8 @@ import {
   type OpenHandle,
   oncePer,
   type Resource,
-} from '../../core/index.ts'
-import { getEdges, getExtensions } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getEdges, getExtensions } from '../../host/internals.ts'
 import type { TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'

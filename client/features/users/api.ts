@@ -12,13 +12,13 @@ import {
   type PeerId,
   type Waypost,
   whenReady,
-} from '../../core/index.ts'
+} from '../../host/index.ts'
 import {
   getAccount,
   getClientHandle,
   getOpenHandle,
   signOutWithoutClient,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'
 import { requestDirectory } from './requests.ts'
 

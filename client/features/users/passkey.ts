@@ -3,7 +3,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
-import { checkOptions } from '../../core/index.ts'
+import { checkOptions } from '../../host/index.ts'
 
 /** The options of `passkeySecret()`. */
 export interface PasskeyOptions {

@@ -18,8 +18,8 @@ import {
   type PeerId,
   type Waypost,
   whenReady,
-} from '../../core/index.ts'
-import { getAccount, getReplacement, type OpenIdentity } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getAccount, getReplacement, type OpenIdentity } from '../../host/internals.ts'
 import { type DocumentMover, getUsers, requestDirectory } from './index.ts'
 
 /** The edge keeps this for the user's other devices, which then wait for the moved documents. */

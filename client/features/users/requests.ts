@@ -8,7 +8,7 @@ import {
   parseJsonBody,
   type RouteErrors,
 } from '../../../protocol/core/edge/error-response.ts'
-import { type EdgeAccess, type EdgeRequest, responseError } from '../../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, responseError } from '../../host/index.ts'
 
 /** The application's error for each of the edge's error codes. */
 const REFUSALS: RouteErrors = {

@@ -23,8 +23,8 @@ import {
   type FeatureHost,
   getFeatureHost,
   type Waypost,
-} from '../../core/index.ts'
-import { getReplacement, type Identity } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { getReplacement, type Identity } from '../../host/internals.ts'
 import { requestDirectory } from './requests.ts'
 
 /** What an identity publishes: its signing key, its sealing key, and its signature over that. */

@@ -14,8 +14,8 @@ import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import type { Bundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
-import type { FeatureHost } from '../../core/index.ts'
 import { deriveSealingSeed, fetchIdentityKeys } from '../../features/users/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 
 /** The hours from which a prekey is valid, after which senders avoid it, and when we erase it. */
 const NEVER_EXPIRES = { madeHour: 0, endHour: Infinity, eraseHour: Infinity }

@@ -22,7 +22,7 @@ import {
   MAIL_PREKEY_ROTATION_MS,
 } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../../protocol/mail/mailbox/limits.ts'
-import { nowMs } from '../../core/index.ts'
+import { nowMs } from '../../host/index.ts'
 import type { MailState } from './state.ts'
 
 /**

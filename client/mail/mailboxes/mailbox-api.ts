@@ -44,8 +44,8 @@ import {
   type FeatureHost,
   nowMs,
   refusalError,
-} from '../../core/index.ts'
-import { parseEdgeError, solveChallenge } from '../../core/internals.ts'
+} from '../../host/index.ts'
+import { parseEdgeError, solveChallenge } from '../../host/internals.ts'
 import { type DeviceAddress, splitAddress } from '../context.ts'
 
 /** The largest ordinary response, a device's public keys, is 11 KiB. */

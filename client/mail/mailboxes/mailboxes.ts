@@ -31,6 +31,7 @@ import {
   type ReopeningInput,
   ReopeningMachine,
 } from '../../../protocol/mail/reopening.ts'
+import type { DeviceReplacement } from '../../features/users/index.ts'
 import {
   type Alarm,
   type EdgeAccess,
@@ -39,9 +40,8 @@ import {
   MachineRunner,
   nowMs,
   setAlarm,
-} from '../../core/index.ts'
-import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../../core/internals.ts'
-import type { DeviceReplacement } from '../../features/users/index.ts'
+} from '../../host/index.ts'
+import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../../host/internals.ts'
 import { PrekeyPublisher } from '../keys/prekeys.ts'
 import type { MailState } from '../keys/state.ts'
 import { restoreSubscription } from '../push-subscription.ts'

@@ -19,8 +19,8 @@ import type {
   InboxMessage,
   StoredInbox,
 } from '../../../protocol/mail/inbox/types.ts'
-import { MachineRunner } from '../../core/index.ts'
 import type { Sender } from '../../features/users/index.ts'
+import { MachineRunner } from '../../host/index.ts'
 import { type LeaderContext, OrderedTasks } from '../context.ts'
 import { IN_MESSAGES, IN_PARTS, IN_SEQUENCES } from '../storage.ts'
 import type { ToLeader } from '../tabs/channel.ts'

@@ -41,7 +41,7 @@ import {
   noMailbox,
   type PutOutcome,
 } from '../../../protocol/mail/outbox/types.ts'
-import type { FeatureHost } from '../../core/index.ts'
+import type { FeatureHost } from '../../host/index.ts'
 import { type DeviceAddress, deviceAddress, splitAddress } from '../context.ts'
 import { fetchSealingBundle } from '../keys/next-login.ts'
 import type { MailState } from '../keys/state.ts'

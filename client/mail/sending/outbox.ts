@@ -29,7 +29,7 @@ import {
   type OutboxInput,
   type PutOutcome,
 } from '../../../protocol/mail/outbox/types.ts'
-import { type FeatureHost, MachineRunner } from '../../core/index.ts'
+import { type FeatureHost, MachineRunner } from '../../host/index.ts'
 import type { LeaderContext } from '../context.ts'
 import { OUT_MESSAGES, OUT_SEQUENCES, PLAINTEXT } from '../storage.ts'
 import type { OutgoingMail } from '../tabs/channel.ts'

@@ -9,7 +9,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 import { encodeProbe, tryDecodeProbe } from '../../../protocol/mail/probe.ts'
-import type { Endpoint } from '../../core/index.ts'
+import type { Endpoint } from '../../host/index.ts'
 import type { TabContext } from '../context.ts'
 import type { PeerTab } from '../tabs/channel.ts'
 

@@ -12,7 +12,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
 import type { Failure, ReceiptState } from '../../../protocol/mail/outbox/types.ts'
 import type { ChannelReceipt } from '../../../protocol/mail/routing.ts'
-import { nowMs } from '../../core/index.ts'
+import { nowMs } from '../../host/index.ts'
 import { isSendOnly, type LeaderContext, OrderedTasks, type TabContext } from '../context.ts'
 import { RECEIPTS, type StoredReceipt } from '../storage.ts'
 

@@ -17,14 +17,14 @@ import {
   type RoutingInput,
   RoutingMachine,
 } from '../../../protocol/mail/routing.ts'
-import { type Endpoint, MachineRunner, nowMs, type Via, within } from '../../core/index.ts'
+import { type Endpoint, MachineRunner, nowMs, type Via, within } from '../../host/index.ts'
 import {
   getAccount,
   parseRecipient,
   type RoutedMessage,
   type RouterPort,
   sendAbortedError,
-} from '../../core/internals.ts'
+} from '../../host/internals.ts'
 import { isTemporaryLookupError, OrderedTasks, type TabContext } from '../context.ts'
 import type { OutgoingMail, UnaddressedMail } from '../tabs/channel.ts'
 import { createOwnCopy } from './outbox.ts'

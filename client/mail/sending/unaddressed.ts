@@ -10,7 +10,7 @@ import {
   type UnaddressedInput,
   UnaddressedMachine,
 } from '../../../protocol/mail/unaddressed.ts'
-import { MachineRunner } from '../../core/index.ts'
+import { MachineRunner } from '../../host/index.ts'
 import { isTemporaryLookupError, type LeaderContext } from '../context.ts'
 import { type StoredUnaddressed, UNADDRESSED } from '../storage.ts'
 import type { OutgoingMail, UnaddressedMail } from '../tabs/channel.ts'

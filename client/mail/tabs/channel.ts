@@ -5,9 +5,9 @@
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Failure, NewMessage } from '../../../protocol/mail/outbox/types.ts'
 import type { ChannelReceipt } from '../../../protocol/mail/routing.ts'
-import { type FeatureHost, loadCode, type Via } from '../../core/index.ts'
-import { openTabChannel } from '../../core/internals.ts'
 import type { DeviceReplacement } from '../../features/users/index.ts'
+import { type FeatureHost, loadCode, type Via } from '../../host/index.ts'
+import { openTabChannel } from '../../host/internals.ts'
 
 export interface OutgoingMail extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
   readonly data: Uint8Array

@@ -393,7 +393,7 @@ export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
   readonly claims?: Record<string, unknown> | undefined
 
-  // The client sets these two itself (client/core/host/feature-registry.ts).
+  // The client sets these two itself (client/host/feature-registry.ts).
 
   /** True if the member's key contradicts the user that the edge has named. It has no rights. */
   readonly isImpostor?: boolean

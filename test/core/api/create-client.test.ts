@@ -78,7 +78,7 @@ describe('in a page', () => {
   )
 
   it('shows a download that fails, and starts once it works', async () => {
-    const repair = failImportsOf('client/core/debug-log.ts')
+    const repair = failImportsOf('client/runtime/debug-log.ts')
     await using waypost = createClient({ edge, debug: { log: () => {} } })
 
     await expect.poll(() => waypost.state, { timeout: 5_000 }).toBe('offline')

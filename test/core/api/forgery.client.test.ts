@@ -3,10 +3,10 @@
 // real clients and a real edge, and play the edge's part inside the victim's client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { UNACKNOWLEDGED } from '../../../client/core/link/handling.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
+import { getClient } from '../../../client/runtime/client.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients/clients.ts'

@@ -3,8 +3,8 @@
 
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
 import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
+import { getClient } from '../../../client/runtime/client.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { codeOf, openRoom } from '../../support/clients/clients.ts'

@@ -2,12 +2,12 @@
 // linked to the client but are not in any room that the application has joined.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { meet } from '../../../client/core/host/meet.ts'
-import { getLinks } from '../../../client/core/internals.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
+import { getLinks } from '../../../client/host/internals.ts'
+import { meet } from '../../../client/host/meet.ts'
 import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { RoomConnection } from '../../../client/rooms/room-connection.ts'
+import { getClient } from '../../../client/runtime/client.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'

@@ -2,8 +2,8 @@
 // The tests of the public API are in test/contract/rooms.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
+import { getClient } from '../../../client/runtime/client.ts'
 import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
 import { newRoom, openClient, openRoom } from '../../support/clients/clients.ts'

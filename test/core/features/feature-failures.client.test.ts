@@ -2,7 +2,7 @@
 // status report.
 
 import { expect, it } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { reportOf } from '../../support/clients/report.ts'
 

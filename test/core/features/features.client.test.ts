@@ -3,8 +3,8 @@
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { getApplicationRoom } from '../../../client/core/host/room-access.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
+import { getApplicationRoom } from '../../../client/host/room-access.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'

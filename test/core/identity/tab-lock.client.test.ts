@@ -5,7 +5,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { expect, it, vi } from 'vitest'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { TabLock, withTabLock } from '../../../client/core/identity/tab-lock.ts'
-import type { FeatureHost } from '../../../client/core/index.ts'
+import type { FeatureHost } from '../../../client/host/index.ts'
 import { directory } from './identity-directory.ts'
 
 const NEVER_ABORTED = new AbortController().signal

@@ -1,7 +1,7 @@
 // A peer that provides content, and answers requests for its blocks with any bytes that a test
 // chooses.
 
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import type { ByteStream } from '../../../client/index.ts'
 import { createWantReader, encodeBlockHead } from '../../../protocol/dht/block-exchange/frames.ts'
 import { type DhtPeer, openPeer } from '../clients.ts'

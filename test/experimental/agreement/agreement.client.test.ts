@@ -4,7 +4,6 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import {
   type Agreement,
   type AgreementOptions,
@@ -13,6 +12,7 @@ import {
   verifyDecision,
 } from '../../../client/experimental/agreement/index.ts'
 import { configure } from '../../../client/features/connections/index.ts'
+import { getFeatureHost } from '../../../client/host/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { Bandwidth } from '../../../protocol/features/connections/bandwidth/machine.ts'

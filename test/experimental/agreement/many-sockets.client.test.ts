@@ -3,7 +3,7 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../../client/core/edge/feature-socket.ts'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import {

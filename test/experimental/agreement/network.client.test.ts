@@ -4,12 +4,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { getLinks } from '../../../client/core/internals.ts'
 import {
   type AgreementOptions,
   openAgreement,
 } from '../../../client/experimental/agreement/index.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
+import { getLinks } from '../../../client/host/internals.ts'
 import { CHECKPOINT_PAGE_DECISIONS } from '../../../protocol/experimental/agreement/limits.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import type { Report } from '../../support/clients/report.ts'

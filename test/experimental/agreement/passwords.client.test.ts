@@ -1,8 +1,8 @@
 // Tests agreements in password-protected rooms against an attacker who does not know the password.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getApplicationRoom } from '../../../client/core/host/room-access.ts'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
+import { getApplicationRoom } from '../../../client/host/room-access.ts'
 import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

@@ -1,10 +1,10 @@
 // Tests the DAG with real clients, real signatures and an edge in workerd.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import { getAgreementAccess } from '../../../client/experimental/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { verifyVertex } from '../../../client/experimental/dag/index.ts'
+import { getFeatureHost } from '../../../client/host/index.ts'
 import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { encode } from '../../../protocol/core/base/formats/codec.ts'

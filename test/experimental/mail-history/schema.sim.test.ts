@@ -1,7 +1,7 @@
 // Tests the `schema` option of `openMailHistory` with whole clients, in virtual time.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { Schema } from '../../../client/core/index.ts'
+import type { Schema } from '../../../client/host/index.ts'
 import { MINUTE, startTeam, type Team } from '../../sim/clients/team.ts'
 
 const checkText = (value: unknown) =>

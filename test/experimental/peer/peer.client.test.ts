@@ -5,12 +5,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { type KeepRequest, startPeer } from '../../../client/experimental/peer/index.ts'
 import { hold } from '../../../client/features/connections/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { nodeStatus } from '../../../client/node.ts'
 import {
   encodeFrame,

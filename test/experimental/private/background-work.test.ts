@@ -1,9 +1,9 @@
 // Tests that the background work of private routes reports its failures, and goes on after them.
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import type { FeatureHost } from '../../../client/core/index.ts'
 import { Directory } from '../../../client/experimental/private/directory.ts'
 import { EdgeClock } from '../../../client/experimental/private/edge-clock.ts'
+import type { FeatureHost } from '../../../client/host/index.ts'
 
 const TICK_MS = 1_000
 

@@ -1,10 +1,10 @@
 // Tests private routes on a closed edge, with real encryption.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
 import { requestEdge } from '../../../client/experimental/private/requests.ts'
 import { createToken } from '../../../client/features/server/index.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 

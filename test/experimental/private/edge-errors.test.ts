@@ -1,8 +1,8 @@
 // Tests the errors that private routes report for failed responses.
 
 import { expect, it } from 'vitest'
-import type { FeatureHost } from '../../../client/core/index.ts'
 import { requestEdge } from '../../../client/experimental/private/requests.ts'
+import type { FeatureHost } from '../../../client/host/index.ts'
 
 const refusal = (code: string) => JSON.stringify({ error: { code, message: 'it failed' } })
 

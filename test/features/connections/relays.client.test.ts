@@ -6,13 +6,13 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import {
   signRequest,
   verifyRequest,
 } from '../../../client/features/connections/circuit-requests.ts'
 import { configure, hold, rankEdges } from '../../../client/features/connections/index.ts'
 import type { ConnectionsStatus } from '../../../client/features/connections/types.ts'
+import { getFeatureHost } from '../../../client/host/index.ts'
 import type { Peer, ReadyWaypost } from '../../../client/index.ts'
 import {
   type CircuitFrame,

@@ -1,12 +1,12 @@
 // Helpers for the document tests that use a real edge.
 
 import { expect } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import {
   type DocumentAccess,
   deriveMemberAccess,
 } from '../../../client/features/documents/access.ts'
 import { type DocumentUrl, parseUrl } from '../../../client/features/documents/document-url.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'

@@ -2,8 +2,8 @@
 // links. It speaks the format of protocol/features/documents/README.md by itself, and reads the ACL
 // from the edge's rows, as if the edge were on its side.
 
-import type { FeatureHost, FeatureSocket } from '../../../client/core/index.ts'
 import type { Role } from '../../../client/features/documents/index.ts'
+import type { FeatureHost, FeatureSocket } from '../../../client/host/index.ts'
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'

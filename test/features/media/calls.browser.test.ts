@@ -4,7 +4,7 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { RoomCall } from '../../../client/calls.ts'
-import type { Endpoint } from '../../../client/core/index.ts'
+import type { Endpoint } from '../../../client/host/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { newRoom } from '../../support/clients/clients.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'

@@ -2,8 +2,8 @@
 // to freeze the page or enter a call with them.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Endpoint } from '../../../client/core/index.ts'
 import { Call } from '../../../client/features/media/call.ts'
+import type { Endpoint } from '../../../client/host/index.ts'
 import { stubCalls } from './stub-calls.ts'
 
 it('does not compare all held signals with each other when a signal arrives or the members change', async () => {

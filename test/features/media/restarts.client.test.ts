@@ -2,8 +2,8 @@
 // ended.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Endpoint } from '../../../client/core/index.ts'
 import { Call } from '../../../client/features/media/call.ts'
+import type { Endpoint } from '../../../client/host/index.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { RESTART_RATE } from '../../../protocol/features/media/signals.ts'

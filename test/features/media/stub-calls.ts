@@ -1,9 +1,9 @@
 // A `Calls` without WebRTC, for tests of what happens before a connection exists.
 
 import { vi } from 'vitest'
-import type { Endpoint, RoomAccess } from '../../../client/core/index.ts'
-import { getConnectivity, getRooms } from '../../../client/core/internals.ts'
 import { Calls } from '../../../client/features/media/calls.ts'
+import type { Endpoint, RoomAccess } from '../../../client/host/index.ts'
+import { getConnectivity, getRooms } from '../../../client/host/internals.ts'
 import { stubHost } from '../../support/clients/stub-host.ts'
 
 /** The client is called Ada, and shares one room with `members`. */

@@ -2,8 +2,8 @@
 // paths, and numbered datagrams.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import { getClient } from '../../../client/runtime/client.ts'
 import { newRoom } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode } from './peers.ts'

@@ -2,10 +2,10 @@
 // frames.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../../client/features/server/index.ts'
 import { TopicCodec } from '../../../client/features/topics/codec.ts'
 import { RelaySocket } from '../../../client/features/topics/relay-socket.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { PUBLIC } from '../../../protocol/features/topics/crypto/password.ts'

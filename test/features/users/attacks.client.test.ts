@@ -2,14 +2,14 @@
 // test reproduces an attack that worked.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
-import { meet } from '../../../client/core/host/meet.ts'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import { type Access, createBackend, createToken } from '../../../client/features/server/index.ts'
 import { runReplacement } from '../../../client/features/users/api.ts'
 import { getUsers, requestDirectory } from '../../../client/features/users/index.ts'
 import { Users } from '../../../client/features/users/users.ts'
+import { getFeatureHost } from '../../../client/host/index.ts'
+import { meet } from '../../../client/host/meet.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
+import { getClient } from '../../../client/runtime/client.ts'
 import { findUser, listDevices, removeDevice, verifyUser } from '../../../client/users.ts'
 import { deviceHeaders } from '../../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'

@@ -2,8 +2,8 @@
 // for every pass.
 
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../client/core/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../../client/features/users/api.ts'
+import { getFeatureHost } from '../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
 import {

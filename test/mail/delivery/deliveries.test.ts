@@ -1,7 +1,7 @@
 // Tests how a tab recognises the messages that the leader offers again, and cancels its own.
 
 import { expect, it, vi } from 'vitest'
-import type { FeatureHost } from '../../../client/core/index.ts'
+import type { FeatureHost } from '../../../client/host/index.ts'
 import type { TabContext } from '../../../client/mail/context.ts'
 import type { Mail } from '../../../client/mail/mail.ts'
 import { Deliveries } from '../../../client/mail/receiving/deliveries.ts'

@@ -3,7 +3,7 @@
 import { StatementSync } from 'node:sqlite'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ClientReport } from '../../../client/core/base/status-report.ts'
-import type { EdgeAccess } from '../../../client/core/index.ts'
+import type { EdgeAccess } from '../../../client/host/index.ts'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import { errorCode, SECOND, startTeam } from '../../sim/clients/team.ts'

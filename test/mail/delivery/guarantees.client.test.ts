@@ -3,9 +3,9 @@
 // prekeys.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { WriteBuffer } from '../../../client/core/internals.ts'
 import { PeerLink } from '../../../client/core/link/peer-link.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
+import { WriteBuffer } from '../../../client/host/internals.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

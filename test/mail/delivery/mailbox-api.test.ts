@@ -1,7 +1,7 @@
 // Tests how a client reads the answers to its HTTP requests to mailboxes.
 
 import { expect, it, vi } from 'vitest'
-import type { EdgeAccess, FeatureHost } from '../../../client/core/index.ts'
+import type { EdgeAccess, FeatureHost } from '../../../client/host/index.ts'
 import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 

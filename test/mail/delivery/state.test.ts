@@ -3,7 +3,7 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import type { FeatureHost } from '../../../client/core/index.ts'
+import type { FeatureHost } from '../../../client/host/index.ts'
 import { PrekeyPublisher } from '../../../client/mail/keys/prekeys.ts'
 import { MailState } from '../../../client/mail/keys/state.ts'
 import { EnvelopeWriter } from '../../../client/mail/sending/envelope-writer.ts'

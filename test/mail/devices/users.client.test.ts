@@ -2,7 +2,7 @@
 // in another tab and on another device.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getFeatureHost } from '../../../client/core/index.ts'
+import { getFeatureHost } from '../../../client/host/index.ts'
 import type {
   Contact,
   MailReceipt,

@@ -2,11 +2,11 @@
 // these features must ignore peers that lack the required right.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { meet } from '../../../client/core/host/meet.ts'
-import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
+import { getFeatureHost } from '../../../client/host/feature-registry.ts'
+import { meet } from '../../../client/host/meet.ts'
+import { openStream } from '../../../client/host/open-stream.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'

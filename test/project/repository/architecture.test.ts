@@ -209,7 +209,7 @@ const CAUGHT: readonly Case[] = [
   {
     rule: 'features',
     what: 'createClient() importing the inside of a feature',
-    files: { 'client/create-client.ts': `import './mail/mail.ts'` },
+    files: { 'client/startup/create-client.ts': `import './mail/mail.ts'` },
   },
   {
     rule: 'core-tests',
@@ -243,7 +243,7 @@ const CAUGHT: readonly Case[] = [
     what: 'a contract test calling an internal function in the simulator',
     files: {
       'test/contract/a.test.ts': `team.sdk.getClient(waypost)`,
-      'test/sim/clients/entries/team-client.ts': `export { getClient } from '../../../../client/core/client.ts'`,
+      'test/sim/clients/entries/team-client.ts': `export { getClient } from '../../../../client/runtime/client.ts'`,
     },
   },
   {
@@ -427,7 +427,7 @@ const PASSED: readonly Case[] = [
   {
     rule: 'features',
     what: 'a chunk that names a feature',
-    files: { 'client/reports.ts': `export { a } from './mail/index.ts'` },
+    files: { 'client/startup/reports.ts': `export { a } from './mail/index.ts'` },
   },
   {
     rule: 'core-tests',

@@ -237,7 +237,7 @@ function featureProblem(path: string, target: string): string | undefined {
   }
 
   if (
-    path === 'client/document-mover.ts' &&
+    path === 'client/startup/document-mover.ts' &&
     target === 'client/features/documents/list/replacement.ts'
   ) {
     return undefined
@@ -310,7 +310,7 @@ function tierProblem(path: string, target: string): string | undefined {
 }
 
 const isClientBase = (path = '') => areaOf(path) === 'client' && locate(path).tier === 'base'
-const CORE_ENTRIES = ['client/core/index.ts', 'client/core/internals.ts']
+const CORE_ENTRIES = ['client/host/index.ts', 'client/host/internals.ts']
 
 /**
  * A client feature may import only two files from the core. They document what features may use.
@@ -419,7 +419,7 @@ const ENTRY_POINTS = [
     (target) => target.default?.replace(/^\.\/dist\/(.+)\.js$/, '$1.ts') ?? [],
   ),
   // `waypost/server` exports all of this file, but shared helpers may not import that feature.
-  'client/create-token.ts',
+  'client/startup/create-token.ts',
 ]
 
 /** These helpers have to know the product's insides, so the rule does not follow their imports. */

@@ -10,7 +10,7 @@
 //    departed peers.
 // 6. All clients close, and must leave no timer, listener or connection behind.
 
-import type { WaypostClient } from '../../../client/core/client.ts'
+import type { WaypostClient } from '../../../client/runtime/client.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'

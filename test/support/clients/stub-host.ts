@@ -1,7 +1,7 @@
 // For tests that run one of a feature's classes with a hand-made host.
 
 import { onTestFinished } from 'vitest'
-import type { FeatureHost } from '../../../client/core/index.ts'
+import type { FeatureHost } from '../../../client/host/index.ts'
 import { connect } from './connect.ts'
 
 /** Nothing listens at this address. */

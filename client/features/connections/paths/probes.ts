@@ -11,14 +11,14 @@ import {
   attemptKind,
   type Profile,
 } from '../../../../protocol/features/connections/paths/profile.ts'
-import { type FeatureHost, nowMs } from '../../../core/index.ts'
+import { type FeatureHost, nowMs } from '../../../host/index.ts'
 import {
   gather,
   type IceServers,
   type NegotiationObserver,
   type ObservedNegotiation,
   timeTurnServer,
-} from '../../../core/internals.ts'
+} from '../../../host/internals.ts'
 import { ProfileExchange } from './profile-exchange.ts'
 
 export class Probes {

@@ -15,8 +15,8 @@ import {
   type Waypost,
   wallClockMs,
   within,
-} from '../../../core/index.ts'
-import { getEdges } from '../../../core/internals.ts'
+} from '../../../host/index.ts'
+import { getEdges } from '../../../host/internals.ts'
 import { type DocumentAccess, findAccess } from '../access.ts'
 import type { ListedDocument, ListListener, ListOptions } from '../api.ts'
 import { formatUrl, parseId, parseTarget, parseUrl } from '../document-url.ts'

@@ -10,8 +10,8 @@ import {
   CATALOGUE_SALT,
   documentId,
 } from '../../../../protocol/features/documents/crypto/document-id.ts'
-import type { FeatureHost } from '../../../core/index.ts'
-import { getReplacement, type Identity } from '../../../core/internals.ts'
+import type { FeatureHost } from '../../../host/index.ts'
+import { getReplacement, type Identity } from '../../../host/internals.ts'
 import { getUsers } from '../../users/index.ts'
 import { type DocumentAccess, deriveMemberAccess, deriveMemberKeys } from '../access.ts'
 import { parseId } from '../document-url.ts'

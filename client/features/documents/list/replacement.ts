@@ -7,8 +7,8 @@
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { DocumentProblem } from '../../../../protocol/features/documents/problems.ts'
-import { type Waypost, wallClockMs, within } from '../../../core/index.ts'
-import type { OpenIdentity } from '../../../core/internals.ts'
+import { type Waypost, wallClockMs, within } from '../../../host/index.ts'
+import type { OpenIdentity } from '../../../host/internals.ts'
 import type { PreparedMove } from '../../users/index.ts'
 import { deriveMemberKeys } from '../access.ts'
 import { formatUrl, parseId } from '../document-url.ts'

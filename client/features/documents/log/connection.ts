@@ -33,7 +33,7 @@ import {
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../../../protocol/features/documents/limits.ts'
 import { type Refusal, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
-import type { EdgeAccess, FeatureSocket } from '../../../core/index.ts'
+import type { EdgeAccess, FeatureSocket } from '../../../host/index.ts'
 import type { Membership } from '../members/membership.ts'
 
 const PING_INTERVAL_MS = 10_000

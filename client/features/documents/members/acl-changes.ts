@@ -25,7 +25,7 @@ import {
 } from '../../../../protocol/features/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../../../protocol/features/documents/limits.ts'
 import type { LogRow } from '../../../../protocol/features/documents/sync-types.ts'
-import { wallClockMs } from '../../../core/index.ts'
+import { wallClockMs } from '../../../host/index.ts'
 import { beginBody, type Membership } from './membership.ts'
 
 /**

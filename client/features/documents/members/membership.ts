@@ -30,7 +30,7 @@ import {
 } from '../../../../protocol/features/documents/entry.ts'
 import type { LogPage } from '../../../../protocol/features/documents/frames.ts'
 import type { MembersView } from '../../../../protocol/features/documents/sync-types.ts'
-import type { Storage } from '../../../core/index.ts'
+import type { Storage } from '../../../host/index.ts'
 import type { DocumentAccess, GroupAccess, OwningRoom } from '../access.ts'
 import { FOLDERS } from '../storage/keys.ts'
 

@@ -7,7 +7,7 @@
 
 import { Awareness } from 'y-protocols/awareness'
 import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
-import { type Fields, oncePer, type Peer } from '../../../core/index.ts'
+import { type Fields, oncePer, type Peer } from '../../../host/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { getApplicationDocument } from '../handles.ts'
 import { type DocumentPresence, toPeerKey } from './presence.ts'

@@ -38,7 +38,7 @@ import {
   loadCode,
   oncePer,
   wallClockMs,
-} from '../../../core/index.ts'
+} from '../../../host/index.ts'
 import {
   extendCore,
   getConnectivity,
@@ -47,7 +47,7 @@ import {
   getRooms,
   openTabChannel,
   toContact,
-} from '../../../core/internals.ts'
+} from '../../../host/internals.ts'
 import type { Role } from '../api.ts'
 import type { Replica } from '../replica.ts'
 import { decodeStateVector, EMPTY_UPDATE, encodeStateAsUpdate, encodeStateVector } from '../yjs.ts'

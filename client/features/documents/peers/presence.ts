@@ -27,8 +27,8 @@ import {
   type PresenceEvents,
   type RoomPeer,
   type RoomSelf,
-} from '../../../core/index.ts'
-import { mergePresence } from '../../../core/internals.ts'
+} from '../../../host/index.ts'
+import { mergePresence } from '../../../host/internals.ts'
 
 export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 

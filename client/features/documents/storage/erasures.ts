@@ -7,7 +7,7 @@ import {
   type FeatureHost,
   getFeatureHost,
   type Storage,
-} from '../../../core/index.ts'
+} from '../../../host/index.ts'
 import type { Replica } from '../replica.ts'
 import { FOLDERS, MARK, queueFolder } from './keys.ts'
 

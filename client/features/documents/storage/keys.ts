@@ -11,8 +11,8 @@ import {
   QUEUED_FILES_FOLDER,
   UNSENT_EDITS_FOLDER,
   type Waypost,
-} from '../../../core/index.ts'
-import { requireSubtle } from '../../../core/internals.ts'
+} from '../../../host/index.ts'
+import { requireSubtle } from '../../../host/internals.ts'
 import type { DocumentTarget } from '../document-url.ts'
 
 /** Key prefixes that are followed by a document's id. */

@@ -7,7 +7,7 @@
 // hybrid logical clock.
 
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
-import { checkChoice, checkOptions, Listeners } from '../../../core/index.ts'
+import { checkChoice, checkOptions, Listeners } from '../../../host/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from '../api.ts'
 import type { Doc, YMap } from '../yjs.ts'
 

@@ -27,7 +27,7 @@ import {
   scheduleAfterClosing,
   scheduleWhileOpen,
 } from '../../../../protocol/features/server/schedule.ts'
-import { wallClockMs } from '../../../core/index.ts'
+import { wallClockMs } from '../../../host/index.ts'
 import { IdlePool } from './idle-pool.ts'
 import { JOBS, type JobContext } from './jobs.ts'
 import { BackendSession, eraseReplacedIdentity } from './session.ts'

@@ -19,7 +19,7 @@ import {
   checkOptions,
   oncePer,
   wallClockMs,
-} from '../../../core/index.ts'
+} from '../../../host/index.ts'
 import { enrolFromSecrets } from '../add-users.ts'
 import { Transport } from '../transport.ts'
 import { RoomKeys } from './room-keys.ts'

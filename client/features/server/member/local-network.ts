@@ -5,7 +5,7 @@
 import { SERVER_USER_ID } from '../../../../protocol/core/access/server-user.ts'
 import { orAborted } from '../../../../protocol/core/base/promises.ts'
 import { CLOSE_ABNORMAL, CLOSE_NORMAL } from '../../../../protocol/core/wire/frame-registry.ts'
-import type { EdgeSockets } from '../../../hosted.ts'
+import type { EdgeSockets } from '../../../startup/hosted.ts'
 import { fetchLocally } from '../transport.ts'
 
 /** One end of a `WebSocketPair`. */

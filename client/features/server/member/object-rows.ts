@@ -3,8 +3,8 @@
 
 import { orAborted } from '../../../../protocol/core/base/promises.ts'
 import type { BackendStore } from '../../../../protocol/features/server/backend-host.ts'
-import type { Changes } from '../../../core/internals.ts'
-import { type Fence, type Rows, wrapStorageErrors } from '../../../hosted.ts'
+import type { Changes } from '../../../host/internals.ts'
+import { type Fence, type Rows, wrapStorageErrors } from '../../../startup/hosted.ts'
 
 const PREFIX = 'device/'
 

@@ -51,7 +51,7 @@ import {
   nowMs,
   type Waypost,
   within,
-} from '../../../core/index.ts'
+} from '../../../host/index.ts'
 import {
   type DocumentAccess,
   derivePrivateAccess,

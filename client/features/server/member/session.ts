@@ -14,10 +14,10 @@ import {
   readValue,
 } from '../../../../protocol/features/server/backend-host.ts'
 import type { Backlog } from '../../../../protocol/features/server/schedule.ts'
-import { getFeatureHost, nowMs, type ReadyRoom, type ReadyWaypost } from '../../../core/index.ts'
-import { openSuite } from '../../../core/internals.ts'
-import { createHostedClient } from '../../../hosted.ts'
+import { getFeatureHost, nowMs, type ReadyRoom, type ReadyWaypost } from '../../../host/index.ts'
+import { openSuite } from '../../../host/internals.ts'
 import { type MailStatus, openMail } from '../../../mail/index.ts'
+import { createHostedClient } from '../../../startup/hosted.ts'
 import { IdlePool } from './idle-pool.ts'
 import { localNetwork } from './local-network.ts'
 import { ObjectRows } from './object-rows.ts'

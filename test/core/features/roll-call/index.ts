@@ -17,7 +17,7 @@ import {
   type RoomAccess,
   whenReady,
   within,
-} from '../../../../client/core/index.ts'
+} from '../../../../client/host/index.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from './frames.ts'
 import { type Effect, type Input, RollCallMachine } from './machine.ts'
 

@@ -1,7 +1,6 @@
 // Tests members who try to evade their removal or demotion, and strangers who try to block a user,
 // with a real closed edge.
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../../../client/features/documents/access.ts'
 import {
   listDocuments,
@@ -11,6 +10,7 @@ import {
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 import { LogConnection } from '../../../../client/features/documents/log/connection.ts'
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { replaceIdentity } from '../../../../client/users.ts'
 import { memberKeys } from '../../../../protocol/features/documents/crypto/member-keys.ts'

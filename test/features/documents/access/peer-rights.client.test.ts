@@ -2,9 +2,6 @@
 // direct links, and reach the edge through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../../client/core/client.ts'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
-import { getConnectivity } from '../../../../client/core/internals.ts'
 import {
   getAwareness,
   openDocument,
@@ -14,7 +11,10 @@ import {
 } from '../../../../client/features/documents/index.ts'
 import { LiveFrames } from '../../../../client/features/documents/peers/live-frames.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
+import { getConnectivity } from '../../../../client/host/internals.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
+import { getClient } from '../../../../client/runtime/client.ts'
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { cheapenPasswords } from '../../../support/clients/cheap-passwords.ts'

@@ -2,7 +2,6 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { Doc } from 'yjs'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import {
   dismissDocument,
   type ListedDocument,
@@ -13,6 +12,7 @@ import {
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { newUser, openUser, type UserOptions } from '../../../support/clients/users.ts'

@@ -2,11 +2,11 @@
 // rules between peers.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import { derivePrivateAccess } from '../../../../client/features/documents/access.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import {
   CATALOGUE_SALT,

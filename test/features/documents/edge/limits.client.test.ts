@@ -2,9 +2,9 @@
 // correctly.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import { parseUrl } from '../../../../client/features/documents/document-url.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'

@@ -5,7 +5,6 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../../../client/core/identity/identity-manager.ts'
 import {
   listDocuments,
@@ -16,6 +15,7 @@ import {
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { tryDecode } from '../../../../protocol/core/wire/frames.ts'
 import { documentFrame } from '../../../../protocol/features/documents/frames.ts'

@@ -2,9 +2,9 @@
 // respect their timeouts.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../../client/core/client.ts'
-import { getFeatureHost } from '../../../../client/core/host/feature-registry.ts'
 import { listDocuments, openPrivateDocument } from '../../../../client/features/documents/index.ts'
+import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
+import { getClient } from '../../../../client/runtime/client.ts'
 import { DOCUMENT_RETRY_MS } from '../../../../protocol/features/documents/limits.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
 import { CLOSED, TokenEndpoint, withAccess } from '../../../support/clients/tokens.ts'

@@ -2,8 +2,8 @@
 // health.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../../client/core/client.ts'
 import { startReports } from '../../../../client/features/monitoring/index.ts'
+import { getClient } from '../../../../client/runtime/client.ts'
 import { codeOf, openClient, openRoom } from '../../../support/clients/clients.ts'
 import { reportOf } from '../../../support/clients/report.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'

@@ -2,10 +2,10 @@
 // keeps a socket so that `backend.revoke()` can reach it.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../../client/core/client.ts'
 import { openDocument } from '../../../../client/features/documents/index.ts'
 import type { LoginAccess } from '../../../../client/features/server/index.ts'
 import type { LoggedInWaypost, ReadyWaypost } from '../../../../client/index.ts'
+import { getClient } from '../../../../client/runtime/client.ts'
 import type { Topology } from '../../../../protocol/features/monitoring/topology.ts'
 import { codeOf } from '../../../support/clients/clients.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'

@@ -3,10 +3,10 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getFeatureHost } from '../../../../client/core/index.ts'
 import { listDocuments, openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { getUsers } from '../../../../client/features/users/index.ts'
 import { requestDirectory } from '../../../../client/features/users/requests.ts'
+import { getFeatureHost } from '../../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { replaceIdentity } from '../../../../client/users.ts'
 import { deviceHeaders } from '../../../../protocol/core/access/device-key.ts'

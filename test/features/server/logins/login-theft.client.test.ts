@@ -2,7 +2,6 @@
 // has a device with its cookie, and can call the handler without a client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { moveDocuments } from '../../../../client/document-mover.ts'
 import {
   openPrivateDocument,
   undeleteDocument,
@@ -11,6 +10,7 @@ import { createToken } from '../../../../client/features/server/index.ts'
 import { runReplacement } from '../../../../client/features/users/api.ts'
 import { getUsers } from '../../../../client/features/users/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
+import { moveDocuments } from '../../../../client/startup/document-mover.ts'
 import {
   listDevices,
   removeDevice,

@@ -2,11 +2,11 @@
 // devices, and login.browser.test.ts covers pages.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../../client/core/client.ts'
 import type { Storage } from '../../../../client/core/identity/storage.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { getUsers } from '../../../../client/features/users/index.ts'
 import type { LoggedInWaypost } from '../../../../client/index.ts'
+import { getClient } from '../../../../client/runtime/client.ts'
 import {
   listDevices,
   removeDevice,

@@ -4,12 +4,7 @@
 
 export * as Y from 'yjs'
 export { attachments } from '../../../../client/attachments.ts'
-export { getClient } from '../../../../client/core/client.ts'
-export { getFeatureHost, meet } from '../../../../client/core/index.ts'
-export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
-export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { BlockFetcher } from '../../../../client/dht/content/block-fetcher.ts'
-export { moveDocuments } from '../../../../client/document-mover.ts'
 export { downloadWhenAvailable } from '../../../../client/features/attachments/index.ts'
 export {
   deriveMemberAccess,
@@ -32,8 +27,13 @@ export { getOpenDocuments } from '../../../../client/features/documents/open-doc
 export { openTopic } from '../../../../client/features/topics/index.ts'
 export { runReplacement } from '../../../../client/features/users/api.ts'
 export { getUsers } from '../../../../client/features/users/index.ts'
+export { getFeatureHost, meet } from '../../../../client/host/index.ts'
+export { getEdges, getLinkTuning } from '../../../../client/host/internals.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
+export { getClient } from '../../../../client/runtime/client.ts'
+export { createIdentitySecret, createToken } from '../../../../client/startup/create-token.ts'
+export { moveDocuments } from '../../../../client/startup/document-mover.ts'
 export {
   acceptKey,
   createRecoveryPhrase,

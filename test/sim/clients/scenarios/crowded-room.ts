@@ -2,8 +2,8 @@
 // random schedules, this uses keys and signatures of their real sizes. Every member is relayed, has
 // an uplink of 5 Mbit/s, and is 5 to 72 ms away from the edge. Computation takes no time.
 
-import type { WaypostClient } from '../../../../client/core/client.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
+import type { WaypostClient } from '../../../../client/runtime/client.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import type { LongRun, LongRunResult } from '../../../support/long-run.ts'
 import {

@@ -1,0 +1,107 @@
+// Gives the code that reports metrics to the edge access to the client. It is separate from
+// `FeatureHost`, because every client sends reports, and a page without features should not
+// download that host.
+
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import type { On, Waypost } from '../core/api.ts'
+import type { LinkVia } from '../core/base/endpoint.ts'
+import type { EdgeEvents } from '../core/edge/edges.ts'
+import type { EdgeInfo } from '../core/edge/requests.ts'
+import type { Extensions, LinkSample, Tracer } from '../core/extensions.ts'
+import type { DeliveryCounts, PeerLink } from '../core/link/peer-link.ts'
+import { getClient, type WaypostClient } from '../runtime/client.ts'
+import { ensureMeter, listLinksByRoom, type RoomLinks, toRoomLinks } from './link-measurements.ts'
+
+export interface ReportSource {
+  /** The bytes of this client's peer id. */
+  readonly self: Uint8Array
+  readonly suite: Suite
+  /** Aborts when the client has closed. */
+  readonly signal: AbortSignal
+
+  /** Totals of messages and bytes over all links. */
+  readonly counts: Readonly<DeliveryCounts>
+  /** The rooms that we are in, each with its links and a function that sends a report to it. */
+  readonly rooms: readonly RoomLinks[]
+  /** All links, by connection id. */
+  readonly links: ReadonlyMap<string, Pick<PeerLink, 'queueDepth'>>
+  /** The hooks through which optional features add their metrics. Undefined without features. */
+  readonly extensions: Extensions | undefined
+
+  /** Adds a listener for the events of the client's edges, such as going online. */
+  readonly onEdge: On<EdgeEvents>
+  /** Resolves to the edge's description, which says how often to report, or else to undefined. */
+  edgeInfo(): Promise<EdgeInfo | undefined>
+
+  /** Makes the client trace the messages in its rooms, and the work of its features. */
+  setTracer(tracer: Tracer): void
+  /** Starts to measure all present and future links, and to report on them to this one watcher. */
+  setWatcher(watcher: ReportWatcher): void
+}
+
+export interface ReportWatcher {
+  /** `path` is undefined while the link cannot carry messages. */
+  pathChanged(connectionId: string, path: LinkVia | undefined): void
+  /** Asks for a sample of the link's delay and queue, whenever it sends or changes its path. */
+  sampleLink(link: LinkSample, hasFailed?: boolean): void
+  roomEntered(name: string): void
+  /** The last moment to send something to this room, or to any if the page is ending. */
+  beforeLeaving(room: RoomLinks | undefined): void
+}
+
+/** `edgeHandler` names the code in a room's Durable Object that receives the reports. */
+export function createReportSource(waypost: Waypost, edgeHandler: string): ReportSource {
+  const client = getClient(waypost)
+  const { identity, suite, edges } = client.parts
+
+  // The edges always create this signal, to cancel their requests when the client closes.
+  const closedSignal = edges.client.closed as AbortSignal
+
+  return {
+    self: identity.bytes,
+    suite,
+    signal: closedSignal,
+    get counts() {
+      return { ...client.links.counts }
+    },
+    get rooms() {
+      return listLinksByRoom(client, edgeHandler)
+    },
+    links: client.links.all,
+    get extensions() {
+      return client.features?.extensions
+    },
+    onEdge: (event, listener) => edges.events.add(event, listener),
+    // `fetchInfo` has recorded the error as the edge's `infoError`.
+    edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
+    setTracer(tracer) {
+      client.roomTracer = tracer
+    },
+    setWatcher: (watcher) => installMonitor(client, watcher, edgeHandler),
+  }
+}
+
+function installMonitor(client: WaypostClient, watcher: ReportWatcher, edgeHandler: string): void {
+  const pathChanged = (link: PeerLink) => {
+    ensureMeter(link, client)
+    watcher.pathChanged(link.connectionId, getPath(link))
+    watcher.sampleLink(link)
+  }
+
+  client.monitor = {
+    ...watcher,
+    pathChanged,
+    beforeLeaving: (room) => watcher.beforeLeaving(room && toRoomLinks(client, room, edgeHandler)),
+  }
+  client.links.all.forEach(pathChanged)
+}
+
+function getPath(link: PeerLink): LinkVia | undefined {
+  if (!link.isReachable || link.isClosed) {
+    return undefined
+  }
+
+  // Only an open direct connection has this timestamp.
+  const isDirectOpen = link.directAliveAtMs !== undefined
+  return isDirectOpen ? 'direct' : 'relay'
+}

@@ -1,0 +1,139 @@
+// Gives a feature access to one of the rooms that the application has joined. The feature can list
+// its members, hide some of them from the application, and time its events about them.
+//
+// A member is an `Endpoint`, and a `RoomPeer` is the object that the application sees for it.
+
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { lacks } from '../../protocol/rooms/client/roster.ts'
+import type { Fields, ReadyWaypost, Room, RoomPeer } from '../core/api.ts'
+import type { Endpoint } from '../core/base/endpoint.ts'
+import { admitContent } from '../core/channels/admit-content.ts'
+import { getOpenRoom } from '../rooms/open-room.ts'
+import type { RoomView } from '../rooms/room-view.ts'
+import { getClient, type WaypostClient } from '../runtime/client.ts'
+
+/** Refers to one stay in a room. It does not follow a later join of the same name. */
+export interface RoomAccess {
+  readonly name: string
+  readonly waypost: ReadyWaypost
+  /**
+   * The members apart from us, with their rights, including those that the application has not seen
+   * yet. Each read returns the current list, which is empty after the room has closed.
+   */
+  readonly members: readonly Endpoint[]
+  /**
+   * Returns the endpoint's member, if it is in this room and may send here. Check each message from
+   * `host.peers` with this, because those come from anyone with whom we have a link.
+   */
+  findSender(from: Endpoint): Endpoint | undefined
+  /**
+   * Returns true if the member cannot be reached through the edge, because its socket or ours is
+   * lost.
+   */
+  isCutOff(member: Endpoint): boolean
+  /** Undefined if the room has none, or if it was already closed when this access was created. */
+  readonly password: string | undefined
+  /**
+   * Throws `not-allowed` if this user lacks the right `send` in the room. It does not check whether
+   * the room is still open.
+   */
+  requireSend(): void
+  /**
+   * Hides from the application the members for which `isExcluded` is true, including those who join
+   * later. Call this again whenever the predicate's results change.
+   */
+  exclude(isExcluded: (member: Endpoint) => boolean): void
+  /**
+   * Lets the feature emit an event from a member, once the application has seen that member
+   * join. Does nothing if the member lacks the right to send.
+   */
+  emitFrom(member: Endpoint, emit: EmitCallback): void
+  /** Like `emitFrom`, but for local events about a member, which need no right to send. */
+  emitAbout(member: Endpoint, emit: EmitCallback): void
+}
+
+/** `peer` is the member as the application sees it. */
+type EmitCallback = (peer: RoomPeer<Fields>) => void
+
+/** Access through the `Room` object that the application has passed to a feature. */
+export interface ApplicationRoom extends RoomAccess {
+  /** Aborted when that object closes. Its reason is the `closed` error for the feature's calls. */
+  readonly signal: AbortSignal
+}
+
+/**
+ * Returns access to a room that the application passed to a feature. If the argument is not a room,
+ * the error message names the function `caller`. Await `whenReady(room, caller)` first.
+ *
+ * @example
+ * const access = getApplicationRoom(room, 'openPoll')
+ * const { peers } = getFeatureHost(access.waypost, 'poll')
+ * const ask = () => access.members.map((to) => peers.send(to, question, { waitsForKeys: true }))
+ */
+export function getApplicationRoom(
+  room: Pick<Room, 'name' | 'state' | 'signal'>,
+  caller: string,
+): ApplicationRoom {
+  const open = getOpenRoom(room, caller)
+  const client = getClient(open.waypost)
+  const view = room.state === 'closed' ? undefined : open.view
+
+  return Object.assign(createRoomAccess(client, room.name, view), { signal: room.signal })
+}
+
+/** `view` holds the members and listeners that the application sees. A closed room has none. */
+export function createRoomAccess(
+  client: WaypostClient,
+  name: string,
+  view: RoomView | undefined,
+): RoomAccess {
+  const getMachine = () =>
+    view?.state === 'closed' ? undefined : view?.activeRoom.connection.machine
+
+  return {
+    name,
+    waypost: client.api,
+    get members() {
+      return view?.members.current ?? []
+    },
+    findSender: ({ id, connectionId }) => {
+      // A peer can have several tabs open, and only some of them may be among the members.
+      const member = view?.members.current.find((other) => other.connectionId === connectionId)
+      return member?.id === id && !lacks(member, DENIED.send) ? member : undefined
+    },
+    isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
+    password: view?.activeRoom.password,
+    requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
+    exclude: (isExcluded) => view?.exclude(isExcluded),
+    emitFrom: (member, emit) => {
+      if (view !== undefined) {
+        // Like `afterJoin`, `admitContent` waits for the member's join. It also checks its right.
+        const countDrop = () => client.dropped('not-allowed')
+        admitContent(view, member, emit, countDrop)
+      }
+    },
+    emitAbout: (member, emit) => {
+      if (view !== undefined) {
+        afterJoin(view, member, emit)
+      }
+    },
+  }
+}
+
+/**
+ * Calls back once the application has seen the member's `join` event, or never if the member stays
+ * hidden. The callback waits in the same queue as the member's messages, like an empty message.
+ */
+function afterJoin(
+  view: RoomView,
+  member: Endpoint,
+  callback: (peer: RoomPeer<Fields>) => void,
+): void {
+  view.admit({
+    from: member,
+    size: 0,
+    waitsForJoinEvent: true,
+    proceed: ({ snapshot }) => callback(snapshot as RoomPeer<Fields>),
+    reject: () => {},
+  })
+}

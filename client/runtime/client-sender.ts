@@ -1,0 +1,223 @@
+// Sends the messages of the client's own channels, those from `waypost.channel()`. They belong to
+// no room, so every message needs the option `to`.
+//
+// With the feature `mail`, its router chooses how a reliable message travels. Everything else goes
+// over the link to a peer in one of our rooms.
+
+import type { DropReason } from '../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import type { MailOptions, To, Via } from '../core/api.ts'
+import {
+  adviceForUserId,
+  belongsTo,
+  describeRecipient,
+  type Endpoint,
+  type PeerId,
+  parseRecipient,
+} from '../core/base/endpoint.ts'
+import { NO_ROOM } from '../core/channels/messages.ts'
+import type { ChannelOwner, Mailable, OwnerSendOptions } from '../core/channels/owner.ts'
+import {
+  FEATURE_HINTS,
+  type MessageRouter,
+  missingFeatureError,
+  ROUTER_OPTIONS,
+} from '../core/extensions.ts'
+import type { PeerLink } from '../core/link/peer-link.ts'
+import type { PeerStream } from '../core/streams/stream.ts'
+import type { SenderServices } from '../rooms/client-services.ts'
+import type { RoomRegistry } from '../rooms/room-registry.ts'
+
+const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`
+
+/** What sending needs from the client (client.ts). */
+interface SendingClient extends SenderServices {
+  readonly isClosed: boolean
+  readonly closedError: WaypostError | undefined
+  readonly rooms: RoomRegistry
+}
+
+/** The client as the application holds it (client-handle.ts). */
+interface SendingHandle {
+  readonly shared: ChannelOwner['shared']
+  readonly features: ReadonlyMap<string, unknown>
+  readonly client: SendingClient | undefined
+}
+
+export class ClientSender implements ChannelOwner {
+  readonly room = NO_ROOM
+  readonly extraOptions = ROUTER_OPTIONS
+  readonly #handle: SendingHandle
+
+  constructor(handle: SendingHandle) {
+    this.#handle = handle
+  }
+
+  get shared(): ChannelOwner['shared'] {
+    return this.#handle.shared
+  }
+
+  /** The channels make their calls only once the client is ready. */
+  get #client(): SendingClient {
+    return this.#handle.client as SendingClient
+  }
+
+  /**
+   * Sends an encoded message, and resolves to the route that it took. `mailable` has the id and
+   * channel of a message that may wait in a mailbox. Requests and replies may not, and have none.
+   */
+  async send(
+    bytes: Uint8Array,
+    { to, ...options }: OwnerSendOptions,
+    mailable?: Mailable,
+  ): Promise<Via> {
+    if (to === undefined) {
+      throw new TypeError('send: `to` is missing; name a peer')
+    }
+
+    const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
+    const hasMail = this.#handle.features.has('mail')
+    if (mailOption !== undefined && !hasMail) {
+      throw missingFeatureError(`send: ${mailOption}`, 'mail')
+    }
+
+    if (options.reliable === false) {
+      return this.#sendDatagram(to, bytes)
+    }
+
+    if (this.#router !== undefined && mailable !== undefined) {
+      return this.#router.send({ to, ...mailable, data: bytes, options })
+    }
+
+    const link = this.checkAndFindLink(to, 'send')
+    if (link === undefined) {
+      throwUnreachable(to, hasMail ? undefined : OFFLINE_HINT)
+    }
+
+    // What must not wait behind earlier messages, such as a reply, has its own queue in the link.
+    const queue = options.isUnordered ? 'replies' : 'messages'
+    const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
+    return link.send(queue, bytes, { ...options, timeoutMs, room: NO_ROOM })
+  }
+
+  /**
+   * An unreliable message may be lost without notice, so a missing link is not an error. `Via` has
+   * no value for a lost message, and we report `relay` for it.
+   */
+  #sendDatagram(to: To, bytes: Uint8Array): Via {
+    const link = this.checkAndFindLink(to, 'send')
+    link?.connect()
+    link?.sendDatagram(bytes)
+
+    return link?.via ?? 'relay'
+  }
+
+  /** Throws if nothing may be sent to this recipient. */
+  assertMaySend(to?: To): void {
+    if (this.#client.closedError) {
+      throw this.#client.closedError
+    }
+
+    // This throws if the recipient's user has a new key that is not approved yet.
+    this.#client.features?.extensions.checkKey?.(to)
+
+    // To send outside a room, our user needs the right named `mail`, whichever features we use.
+    // Only rooms tell us our rights, so we check in each room that we share with the recipient.
+    for (const room of this.#client.rooms.byName.values()) {
+      if (to && room.members.some((member) => belongsTo(member, to))) {
+        room.connection.machine.roster.requireRight(this.#client.parts.identity, 'mail')
+      }
+    }
+  }
+
+  // ---- finding the recipient's link -------------------------------------------------------------
+
+  findEndpoint(to: To): Endpoint {
+    return this.checkAndFindLink(to, 'request') ?? throwUnreachable(to)
+  }
+
+  /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
+  findLink(to: To): PeerLink | undefined {
+    return this.#findVisibleLink(to, (peer) => this.#client.links.findByPeer(peer))
+  }
+
+  /**
+   * Like `findLink`, but throws if the client is closed, or if the peer id is malformed or our own.
+   * `callName` goes into the error's message.
+   */
+  checkAndFindLink(to: To, callName: string): PeerLink | undefined {
+    return this.#findVisibleLink(to, (peer) =>
+      this.#client.links.findRecipient(peer, callName, adviceForUserId),
+    )
+  }
+
+  /** Prefers the endpoint that `to` names, and otherwise lets `findByPeer` choose a link. */
+  #findVisibleLink(
+    to: To,
+    findByPeer: (peer: PeerId) => PeerLink | undefined,
+  ): PeerLink | undefined {
+    const { id, connectionId } = parseRecipient(to)
+    const peer = id === undefined ? this.#findPeerOfUser(to) : id
+    if (peer === undefined) {
+      return undefined
+    }
+
+    // `hasRelay` is false once we no longer share a room or another route with that endpoint.
+    const namedLink = connectionId
+      ? this.#client.links.findByEndpoint({ id: peer, connectionId })
+      : undefined
+    const link = namedLink?.hasRelay ? namedLink : findByPeer(peer)
+
+    // Features have links of their own, to peers that share no room with the application. Those
+    // links are not visible, and the application must not use them. A feature's room or circuit can
+    // also keep the link to a former member alive, which must not prolong that member's access.
+    return link?.isVisible && !link.hasLostAccess ? link : undefined
+  }
+
+  /** Returns the peer id of the user's most recent link. */
+  #findPeerOfUser(user: To): PeerId | undefined {
+    const links = [...this.#client.links.all.values()]
+    return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
+  }
+
+  // ---- what the channels ask of the client and its features -------------------------------------
+
+  onListen(event: string): void {
+    this.#router?.listenerAdded(event)
+  }
+
+  withoutSelf(list: readonly To[]): readonly To[] | undefined {
+    return this.#router?.withoutSelf(list)
+  }
+
+  /** The callback through which features observe each `send()`, once a feature is open. */
+  get onSend(): ChannelOwner['onSend'] {
+    return this.#handle.client?.features?.onSend
+  }
+
+  get isClosed(): boolean {
+    return this.#handle.client?.isClosed ?? false
+  }
+
+  openStream(endpoint: Endpoint): Promise<PeerStream> {
+    return this.#client.openStream(endpoint)
+  }
+
+  get messageLog(): ChannelOwner['messageLog'] {
+    return this.#client.messageLog
+  }
+
+  dropped(reason: DropReason): void {
+    this.#client.dropped(reason)
+  }
+
+  get #router(): MessageRouter | undefined {
+    return this.#handle.client?.features?.extensions.messageRouter
+  }
+}
+
+function throwUnreachable(to: To, hint?: string): never {
+  const problem = `${describeRecipient(to)} is in no room with this client`
+  throw new WaypostError('peer-unreachable', problem, { hint })
+}

@@ -1,0 +1,188 @@
+// Implements `createClient()`. Its static imports are all the code that a chat needs for its first
+// message. It returns a handle at once (core/client-handle.ts), whose client starts in these steps:
+//
+// 1. Start the downloads that the options need.
+// 2. With the option `auth`, find out who is logged in (core/host/login.ts).
+// 3. Open the identity, and create the client (start-client.ts).
+//
+// Until the client exists, a temporary failure starts them afresh.
+
+import { orAborted } from '../../protocol/core/base/promises.ts'
+import type { ClientOptions, LoggedInWaypost, ReadyWaypost, Waypost } from '../core/api.ts'
+import { keepTrying } from '../core/base/keep-trying.ts'
+import { loadCode, withDownloadTimeout } from '../core/base/lazy-code.ts'
+import { isOnDevice } from '../core/base/platform.ts'
+import {
+  checkHandleOptions,
+  checkPlatform,
+  type ParsedOptions,
+  parseOptions,
+} from '../core/client-options.ts'
+import { loadIdentities, openParts } from '../core/client-parts.ts'
+import { openSuite } from '../core/identity/open-suite.ts'
+import { sendFirstRequestOfPage } from '../core/login/login-request.ts'
+import type { LoginSession } from '../core/login/login-session.ts'
+import type { WaypostClient } from '../runtime/client.ts'
+import { ClientHandle, enableFeature } from '../runtime/client-handle.ts'
+import { loadBuiltIns, startClient } from './start-client.ts'
+
+export { CLIENT_OPTIONS, LOGIN_OPTIONS } from '../core/client-options.ts'
+
+const loadLogin = () => loadCode(() => import('../host/login.ts'))
+
+/**
+ * Creates a client, and returns it at once. You can open rooms and documents right away, in any
+ * order. The client contacts the edge when something needs it, and keeps trying through outages. If
+ * it is refused for good, it closes with the cause in `error`, together with all of its handles.
+ *
+ * On a server, the client does nothing until you await its `ready`, or that of one of its handles.
+ * So the call is safe in a module that a server renders. A Node program uses `waypost/node`.
+ *
+ * @example
+ * const waypost = createClient({ edge: '/edge', auth: '/api/waypost' })
+ * const room = waypost.room('lobby')
+ */
+export function createClient(
+  options: ClientOptions & Required<Pick<ClientOptions, 'auth'>>,
+): Waypost<LoggedInWaypost>
+export function createClient(options: ClientOptions): Waypost
+export function createClient(options: ClientOptions): Waypost {
+  if (isOnDevice()) {
+    return createAndStart(options)
+  }
+
+  checkHandleOptions(options)
+  return new ClientHandle(options, keepStarting).api
+}
+
+/** Throws at once if an option is invalid. An idle client checks most values when it starts. */
+export function createAndStart(options: ClientOptions): Waypost {
+  checkPlatform()
+  parseOptions(options)
+
+  const handle = new ClientHandle(options, keepStarting)
+  handle.start()
+  return handle.api
+}
+
+function keepStarting(handle: ClientHandle): Promise<WaypostClient> {
+  const attempt = () => startOnce(handle)
+
+  return keepTrying(attempt, handle.api.signal, (error) => {
+    if (handle.client !== undefined) {
+      throw error
+    }
+
+    handle.shared.setFailure(error)
+  })
+}
+
+/** Everything that is ready or under way before we know which identity to open. */
+interface Startup extends ParsedOptions {
+  readonly handle: ClientHandle
+  readonly downloads: ReturnType<typeof loadForOptions>
+}
+
+async function startOnce(handle: ClientHandle): Promise<WaypostClient> {
+  checkPlatform()
+  const parsed = parseOptions(handle.options)
+
+  // The application's timeout and signal close the handle, which then aborts its own signal.
+  const { signal } = handle.api
+  const { timeoutMs: _, ...options } = { ...handle.options, signal }
+
+  // The login's request travels while everything else goes on.
+  if (options.auth) {
+    handle.loginRequest = sendFirstRequestOfPage(options.auth, options)
+  }
+
+  // A document that the application opens right away can show its stored copy before there is a
+  // client. Loading and running more code would slow that down.
+  await Promise.resolve()
+  await orAborted(handle.urgentWork, signal)
+
+  // `openClient` awaits the downloads, unless the login fails first.
+  const downloads = loadForOptions(options)
+  downloads.catch(() => {})
+
+  const startup = { ...parsed, handle, downloads }
+  if (!options.auth) {
+    return openClient(startup, options)
+  }
+
+  const { startWithLogin } = await orAborted(withDownloadTimeout(loadLogin()), signal)
+
+  // The login adds the user's `network`, `identity` and `token` to the options, and then has us
+  // continue.
+  return startWithLogin(options, handle.loginRequest, (userOptions, login) =>
+    openClient(startup, userOptions, login),
+  )
+}
+
+/** Downloads all the code that the options need at once. Without options, there is none. */
+async function loadForOptions({ edge, auth, identity, token, debug }: ClientOptions) {
+  const isPersistent = Boolean(auth) || identity !== undefined
+  const mayHaveUser = isPersistent || token !== undefined
+
+  const [builtIns, createTokens] = await Promise.all([
+    loadBuiltIns({ mayHaveUser, failsOver: Array.isArray(edge), debug }),
+    token && loadTokenFactory(token),
+    openSuite().then((suite) => isPersistent && suite.preload?.()),
+    isPersistent && loadIdentities(),
+  ])
+
+  return { builtIns, createTokens }
+}
+
+async function loadTokenFactory(token: NonNullable<ClientOptions['token']>) {
+  const { Tokens } = await loadCode(() => import('../core/edge/tokens.ts'))
+  return () => new Tokens(token)
+}
+
+async function openClient(
+  { handle, urls, settings, downloads }: Startup,
+  options: ClientOptions,
+  login?: LoginSession,
+): Promise<WaypostClient> {
+  const { signal } = handle.api
+  const { builtIns, createTokens } = await orAborted(withDownloadTimeout(downloads), signal)
+
+  // The application may have opened a document since.
+  await orAborted(handle.urgentWork, signal)
+
+  // A login session provides its own network and tokens.
+  const { network } = login ?? settings
+  const tokens = login ?? createTokens?.()
+  const connectAgain = (overrides: object) =>
+    startSecondClient(handle, { ...options, ...overrides })
+  const parts = await openParts(
+    options.identity,
+    { ...settings, network, tokens, connectAgain, login },
+    signal,
+  )
+
+  try {
+    return await startClient(handle, parts, urls, builtIns)
+  } catch (problem) {
+    tokens?.close()
+
+    // Release the identity, so that the next attempt can open it.
+    await parts.release()
+    throw problem
+  }
+}
+
+/** Starts the client of a user's next identity. That has a mailbox if the first one has. */
+function startSecondClient(
+  first: ClientHandle,
+  { signal: _, ...options }: ClientOptions,
+): Promise<ReadyWaypost> {
+  const { api } = new ClientHandle(options, startOnce)
+
+  const openMail = first.features.get('mail')
+  if (openMail !== undefined) {
+    enableFeature(api, 'mail', openMail)
+  }
+
+  return api.ready
+}

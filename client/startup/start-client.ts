@@ -1,0 +1,125 @@
+// Creates a client from its parts, and opens its features. The application chooses most of those by
+// importing them. The built-ins follow from the client's options instead.
+
+import type { ClientOptions, DebugOptions, ReadyWaypost } from '../core/api.ts'
+import { setDeadline } from '../core/base/deadline.ts'
+import { type LoadOptions, loadCode } from '../core/base/lazy-code.ts'
+import type { ClientParts, LocalParts } from '../core/client-parts.ts'
+import { loadRequestCode as loadHttpRequestCode } from '../core/edge/edge.ts'
+import { Edges } from '../core/edge/edges.ts'
+import { checkedIceServers } from '../core/webrtc/ice-servers.ts'
+import { getClient, WaypostClient } from '../runtime/client.ts'
+import type { ClientHandle } from '../runtime/client-handle.ts'
+
+/** On a slow phone, the code for reports would otherwise compete with the first messages. */
+const REPORTS_DELAY_MS = 1_500
+
+/** `open` is missing if its feature has been deleted from the repository. */
+interface BuiltIn {
+  /** Called before the client is created. Throws if the edges' addresses are not acceptable. */
+  checkEdges?(urls: readonly URL[]): void
+  open?(waypost: ReadyWaypost): unknown
+  /** With a persistent identity, `ready` waits for this after all features have opened. */
+  finishStartup?(client: WaypostClient, signal: AbortSignal): Promise<void>
+}
+
+interface Needs {
+  readonly debug?: ClientOptions['debug']
+  /** True if the client has a token or a persistent identity. */
+  readonly mayHaveUser: boolean
+  readonly failsOver?: boolean
+}
+
+const loadUserChecks = () => loadCode<BuiltIn>(() => import('./user-checks.ts'))
+const loadReports = (options: LoadOptions) =>
+  loadCode<BuiltIn>(() => import('./reports.ts'), options)
+
+export async function loadBuiltIns({ mayHaveUser, failsOver, debug }: Needs): Promise<BuiltIn[]> {
+  return Promise.all([
+    mayHaveUser ? loadUserChecks() : {},
+    failsOver ? loadFailover() : {},
+    debug ? loadDebugLog(debug === true ? {} : debug) : {},
+  ])
+}
+
+async function loadFailover(): Promise<BuiltIn> {
+  const { checkEdges, enableFailover } = await loadCode(() => import('../core/edge/failover.ts'))
+  return { checkEdges, open: (waypost) => enableFailover(getClient(waypost).parts.edges) }
+}
+
+async function loadDebugLog(options: DebugOptions): Promise<BuiltIn> {
+  const { startDebugLog } = await loadCode(() => import('../runtime/debug-log.ts'))
+  return { open: (waypost) => startDebugLog(getClient(waypost), options) }
+}
+
+/** Resolves when the client is ready. */
+export async function startClient(
+  handle: ClientHandle,
+  parts: LocalParts,
+  urls: readonly URL[],
+  builtIns: readonly BuiltIn[],
+): Promise<WaypostClient> {
+  const { options, api } = handle
+  for (const builtIn of builtIns) {
+    builtIn.checkEdges?.(urls)
+  }
+
+  const iceServers = options.iceServers && checkedIceServers(options.iceServers)
+  api.signal.throwIfAborted()
+
+  const edges = new Edges(urls, parts)
+  return attachClient(handle, { ...parts, edges, iceServers }, builtIns, startBackgroundWork)
+}
+
+/** Creates the handle's client, opens its features, and resolves when it is ready. */
+export async function attachClient(
+  handle: ClientHandle,
+  parts: ClientParts,
+  builtIns: readonly BuiltIn[],
+  onCreated?: (client: WaypostClient) => void,
+): Promise<WaypostClient> {
+  const { api } = handle
+  const client = new WaypostClient(parts, handle, async () => {
+    const userChecks = await loadUserChecks()
+    userChecks.open?.(api)
+  })
+
+  const featuresOpened = handle.attach(client, () => {
+    for (const builtIn of builtIns) {
+      builtIn.open?.(api)
+    }
+  })
+  onCreated?.(client)
+
+  // A stored identity must restore its blocked peers, and enrol at the edge, before it is used.
+  const checks = parts.isPersistent ? builtIns : []
+  await Promise.all([
+    featuresOpened,
+    ...checks.map((builtIn) => builtIn.finishStartup?.(client, api.signal)),
+  ])
+
+  return client
+}
+
+/**
+ * Once a socket is open, starts the client's periodic reports to the edge. It also downloads the
+ * code that the client needs to recover from an outage, because the site may be unreachable by
+ * then.
+ */
+function startBackgroundWork(client: WaypostClient): void {
+  const { edges, failures } = client.parts
+  const options = { retryWhile: () => !client.isClosed }
+
+  const stopWaiting = edges.events.add('online', () => {
+    stopWaiting()
+
+    loadHttpRequestCode(options).catch(failures.reporter('preparing for outages'))
+    setDeadline({ timeoutMs: REPORTS_DELAY_MS, signal: edges.client.closed }, (reason) => {
+      if (reason === 'timeout') {
+        loadReports(options)
+          .then((reports) => (client.isClosed ? undefined : reports.open?.(client.api)))
+          .catch(failures.reporter('starting the reports'))
+      }
+    })
+  })
+}
