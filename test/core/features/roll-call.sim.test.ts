@@ -1,4 +1,4 @@
-// Tests the example feature of client/core/README.md with whole clients.
+// Tests the example feature of client/host/README.md with whole clients.
 
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'

@@ -71,8 +71,8 @@ describe('documents', () => {
     expect(missing).toEqual([])
   })
 
-  it('shows the same example feature in client/core/README.md that the tests run', () => {
-    const blocks = [...read('client/core/README.md').matchAll(/```ts\n([\s\S]*?)```/g)]
+  it('shows the same example feature in client/host/README.md that the tests run', () => {
+    const blocks = [...read('client/host/README.md').matchAll(/```ts\n([\s\S]*?)```/g)]
     const tested = ['frames', 'machine', 'index'].map((name) =>
       read(`test/core/features/roll-call/${name}.ts`)
         .replaceAll("from './", "from '../../../protocol/experimental/roll-call/")
