@@ -2,7 +2,7 @@
 // users, and no recipient ever replies.
 
 import type { Page } from 'playwright-core'
-import { createToken } from '../client/startup/create-token.ts'
+import { createToken } from '../client/core/login/create-token.ts'
 import {
   type Benchmark,
   caveatsOf,

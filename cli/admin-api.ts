@@ -4,7 +4,7 @@
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { outOfQuota } from '../client/core/doctor/request.ts'
-import { createToken } from '../client/startup/create-token.ts'
+import { createToken } from '../client/core/login/create-token.ts'
 import { unlessThrown } from '../protocol/core/base/formats/parsing.ts'
 import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'

@@ -11,7 +11,10 @@ export type Tier = 'base' | 'stable' | 'experimental'
 /** The layers that are divided into the base and features. test/ mirrors them. */
 export const LAYERS: readonly string[] = ['client', 'durable-objects', 'protocol', 'workers']
 
-const BASE_PARTS = ['core', 'rooms', 'bootstrap', 'routing', 'rate-limit']
+const BASE_PARTS = ['core', 'rooms', 'runtime', 'host', 'bootstrap', 'routing', 'rate-limit']
+
+/** This folder assembles the client from its parts, as the files at the top of other layers do. */
+export const CLIENT_STARTUP = 'client/startup/'
 
 /** These stable features are at the top of a layer. All others are in one of `TIER_FOLDERS`. */
 const MAIN_FEATURES = ['mail', 'dht']
@@ -39,7 +42,8 @@ export function locate(path: string): Location {
   const [layer = '', ...folders] = withoutTier(path).split('/')
   const file = folders.pop() ?? ''
   const depth = GROUPS.includes(folders[0] ?? '') ? 2 : 1
-  const part = folders.length < depth ? undefined : folders.splice(0, depth).join('/')
+  const isAssembly = folders.length < depth || path.startsWith(CLIENT_STARTUP)
+  const part = isAssembly ? undefined : folders.splice(0, depth).join('/')
   const rest = [...folders, file].join('/')
 
   return { layer, tier: tierOf(path, part), part, folder: path.slice(0, -rest.length - 1), rest }

@@ -117,6 +117,6 @@ export async function redeemVoucher(edge: PassIssuer, voucher: string): Promise<
  * so a thief has nothing with which to prevent it.
  */
 export async function signOutWithoutClient(auth: Auth): Promise<void> {
-  const { endAllLogins } = await loadCode(() => import('./login.ts'))
+  const { endAllLogins } = await loadCode(() => import('../core/login/login-session.ts'))
   await endAllLogins(auth)
 }

@@ -1,8 +1,8 @@
 // Implements `createClient()`. Its static imports are all the code that a chat needs for its first
-// message. It returns a handle at once (core/client-handle.ts), whose client starts in these steps:
+// message. It returns a handle at once (runtime/client-handle.ts), whose client starts in these steps:
 //
 // 1. Start the downloads that the options need.
-// 2. With the option `auth`, find out who is logged in (core/host/login.ts).
+// 2. With the option `auth`, find out who is logged in (login.ts).
 // 3. Open the identity, and create the client (start-client.ts).
 //
 // Until the client exists, a temporary failure starts them afresh.
@@ -28,7 +28,7 @@ import { loadBuiltIns, startClient } from './start-client.ts'
 
 export { CLIENT_OPTIONS, LOGIN_OPTIONS } from '../core/client-options.ts'
 
-const loadLogin = () => loadCode(() => import('../host/login.ts'))
+const loadLogin = () => loadCode(() => import('./login.ts'))
 
 /**
  * Creates a client, and returns it at once. You can open rooms and documents right away, in any

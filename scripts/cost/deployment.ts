@@ -10,7 +10,7 @@ import type { Apps } from '../../bench/pages/cost.ts'
 import { newSecret } from '../../cli/dev-vars.ts'
 import { type EdgeBuild, packagedBuild } from '../../cli/local-edge/edge-build.ts'
 import { type MiniflareEdge, startMiniflareEdge } from '../../cli/local-edge/miniflare-edge.ts'
-import { createToken } from '../../client/startup/create-token.ts'
+import { createToken } from '../../client/core/login/create-token.ts'
 import { dist, root } from '../paths.ts'
 import { workerBundle } from '../source-edge.ts'
 

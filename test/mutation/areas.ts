@@ -47,7 +47,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'workers/core/sockets.ts leaseRoute',
       'workers/core/access/admin-token.ts refuseUnlessAdmin isAdminToken isViewOpen',
       'workers/bootstrap/authentication.ts authenticateRequest authenticateSocket authenticate',
-      'client/startup/create-token.ts',
+      'client/core/login/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
   },

@@ -1,6 +1,6 @@
 // The login of a client that was created with `auth`. It keeps the login handler's latest grant,
 // supplies the client's tokens from it, notices when the login ends, and signs the user out.
-// host/login.ts creates it.
+// startup/login.ts creates it.
 //
 // A grant has the time at which the login began. That time identifies the login, so a handler that
 // leaves it out cannot end logins.
@@ -19,7 +19,7 @@ import type { TokenProvider } from '../edge/edge-client.ts'
 import { toPassSuffix } from '../edge/tokens.ts'
 import type { Login, NextSecrets } from '../identity/open-identity.ts'
 import { formatUser, type NetworkUser } from './identity-name.ts'
-import { callLoginHandler, type LoginAnswer } from './login-handler.ts'
+import { callLoginHandler, checkAuth, type LoginAnswer } from './login-handler.ts'
 import type { Auth } from './login-request.ts'
 
 /**
@@ -439,4 +439,17 @@ function loginEndedError(answer: LoginAnswer): WaypostError {
       { hint },
     ),
   )
+}
+
+/**
+ * Asks the handler to end all logins of the user. A login that has already ended cannot end the
+ * others, so its 401 does not count as success.
+ */
+export async function endAllLogins(auth: Auth): Promise<void> {
+  checkAuth(auth)
+
+  const answer = await callLoginHandler(auth, { action: 'sign-out-everywhere' })
+  if (answer !== 'done') {
+    throw signedOutError()
+  }
 }

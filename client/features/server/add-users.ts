@@ -5,7 +5,7 @@
 import { accessProblem } from '../../../protocol/core/access/access.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type JobInput, USERS_PER_JOB_MAX } from '../../../protocol/features/server/jobs.ts'
-import { createIdentitySecret } from '../../startup/create-token.ts'
+import { createIdentitySecret } from '../../core/login/create-token.ts'
 import { loadDeriveUser } from './load-derive-user.js'
 import type { Transport } from './transport.ts'
 

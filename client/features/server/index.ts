@@ -11,7 +11,7 @@ import { type WebhookCalls, webhookCalls } from './webhook.ts'
 
 export { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 export type { DocumentChange } from '../../../protocol/features/documents/crypto/webhook.ts'
-export { type Access, createIdentitySecret, createToken } from '../../startup/create-token.ts'
+export { type Access, createIdentitySecret, createToken } from '../../core/login/create-token.ts'
 export type { ListedAttachment } from './attachment-calls.ts'
 export type { BackendSendOptions, BackendVersionOptions, OnlineUser } from './member-calls.ts'
 export type { BackendOptions, LoginAccess }

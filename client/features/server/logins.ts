@@ -18,7 +18,7 @@ import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { MINUTE_MS, SECOND_MS } from '../../../protocol/core/base/units.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../../protocol/features/users/logins.ts'
-import { type Access, createIdentitySecret, createToken } from '../../startup/create-token.ts'
+import { type Access, createIdentitySecret, createToken } from '../../core/login/create-token.ts'
 import { addUsers } from './add-users.ts'
 import { isOutage, logProblem, type Transport } from './transport.ts'
 

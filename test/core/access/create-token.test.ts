@@ -3,7 +3,7 @@
 import { createHmac } from 'node:crypto'
 import { jwtVerify } from 'jose'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { createIdentitySecret, createToken } from '../../../client/startup/create-token.ts'
+import { createIdentitySecret, createToken } from '../../../client/core/login/create-token.ts'
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { IDENTITY_SECRET_PREFIX } from '../../../protocol/core/identity/secret-format.ts'
 

@@ -1,7 +1,7 @@
 // Tests how a room enforces and renews leases. The tests set the clock, so they never wait.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { createToken } from '../../../client/startup/create-token.ts'
+import { createToken } from '../../../client/core/login/create-token.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'

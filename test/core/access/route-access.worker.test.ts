@@ -3,7 +3,7 @@
 
 import { Hono } from 'hono'
 import { describe, expect, it, vi } from 'vitest'
-import { type Access, createToken } from '../../../client/startup/create-token.ts'
+import { type Access, createToken } from '../../../client/core/login/create-token.ts'
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { WAITING_ROOM_PREFIX } from '../../../protocol/core/access/login.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'

@@ -2,8 +2,8 @@
 
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
+import { createIdentitySecret } from '../../../client/core/login/create-token.ts'
 import type { IdentitySecret } from '../../../client/index.ts'
-import { createIdentitySecret } from '../../../client/startup/create-token.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import { secretOf } from '../../support/clients/users.ts'
 import { directory, here, url } from './identity-directory.ts'

@@ -2,8 +2,8 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { Attachment } from '../../../client/attachments.ts'
+import type { Access } from '../../../client/core/login/create-token.ts'
 import type { MailHistory } from '../../../client/experimental/mail-history/index.ts'
-import type { Access } from '../../../client/startup/create-token.ts'
 import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 
 let team: Team

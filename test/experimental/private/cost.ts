@@ -62,7 +62,7 @@ export async function userBytes(): Promise<number> {
   const { outputFiles } = await build({
     absWorkingDir: root,
     entryPoints: ['client/experimental/private/index.ts'],
-    external: ['*/hop.ts', './client/core/*', './protocol/core/*', './protocol/mail/*'],
+    external: ['*/hop.ts', './client/host/*', './protocol/core/*', './protocol/mail/*'],
     bundle: true,
     minify: true,
     format: 'esm',

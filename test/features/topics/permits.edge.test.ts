@@ -3,7 +3,7 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { createToken } from '../../../client/startup/create-token.ts'
+import { createToken } from '../../../client/core/login/create-token.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'

@@ -2,7 +2,7 @@
 // and proofs/pins.pv and proofs/logins.pv must change with it.
 
 import { expect, it } from 'vitest'
-import { createIdentitySecret } from '../../../client/startup/create-token.ts'
+import { createIdentitySecret } from '../../../client/core/login/create-token.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { safetyNumber } from '../../../protocol/features/users/safety-number.ts'
 import { fixedRandom } from '../../core/crypto/golden.ts'

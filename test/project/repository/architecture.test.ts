@@ -74,14 +74,39 @@ const CAUGHT: readonly Case[] = [
     files: { 'client/mail/a.ts': `import type { A } from '../core/link/links.ts'` },
   },
   {
-    rule: 'core-layers',
+    rule: 'client-layers',
     what: 'a layer importing a higher one',
     files: { 'client/core/link/a.ts': `await import('../../rooms/a.ts')` },
   },
   {
-    rule: 'core-layers',
+    rule: 'client-layers',
     what: 'a folder that is in no layer',
     files: { 'client/core/misc/a.ts': `let a` },
+  },
+  {
+    rule: 'client-layers',
+    what: 'rooms importing a type of the running client',
+    files: { 'client/rooms/a.ts': `import type { A } from '../runtime/client.ts'` },
+  },
+  {
+    rule: 'client-layers',
+    what: 'the core importing an entry point',
+    files: { 'client/core/base/a.ts': `import '../../index.ts'` },
+  },
+  {
+    rule: 'client-layers',
+    what: 'the host importing the startup',
+    files: { 'client/host/a.ts': `await import('../startup/login.ts')` },
+  },
+  {
+    rule: 'core-entry',
+    what: 'a feature importing the startup',
+    files: { 'client/mail/a.ts': `import '../startup/hosted.ts'` },
+  },
+  {
+    rule: 'client-top',
+    what: 'a helper at the top of the client',
+    files: { 'client/helpers.ts': `let a` },
   },
   {
     rule: 'imports',
@@ -209,7 +234,7 @@ const CAUGHT: readonly Case[] = [
   {
     rule: 'features',
     what: 'createClient() importing the inside of a feature',
-    files: { 'client/startup/create-client.ts': `import './mail/mail.ts'` },
+    files: { 'client/startup/create-client.ts': `import '../mail/mail.ts'` },
   },
   {
     rule: 'core-tests',
@@ -369,12 +394,17 @@ const PASSED: readonly Case[] = [
   {
     rule: 'core-entry',
     what: 'a feature importing the entry point',
-    files: { 'client/dht/mesh/a.ts': `import '../../core/index.ts'` },
+    files: { 'client/dht/mesh/a.ts': `import '../../host/index.ts'` },
   },
   {
-    rule: 'core-layers',
+    rule: 'client-layers',
     what: 'a layer importing a lower one',
     files: { 'client/rooms/a.ts': `import '../core/link/a.ts'` },
+  },
+  {
+    rule: 'client-top',
+    what: 'an entry point',
+    files: { 'client/mail.ts': `let a` },
   },
   {
     rule: 'imports',
@@ -427,7 +457,7 @@ const PASSED: readonly Case[] = [
   {
     rule: 'features',
     what: 'a chunk that names a feature',
-    files: { 'client/startup/reports.ts': `export { a } from './mail/index.ts'` },
+    files: { 'client/startup/reports.ts': `export { a } from '../mail/index.ts'` },
   },
   {
     rule: 'core-tests',

@@ -41,7 +41,9 @@ export function copyWithout(features: readonly string[], layers: readonly string
   const removed = features.flatMap((each) => withDependents(each))
   for (const layer of [...layers, 'protocol']) {
     const folders = featureFolders(layer)
-    const tops = [layer, `${layer}/experimental`].map((top) => join(copy, top)).filter(existsSync)
+    const tops = ['', 'startup', 'experimental']
+      .map((top) => join(copy, layer, top))
+      .filter(existsSync)
 
     for (const feature of removed) {
       const folder = folders.get(feature)
@@ -91,8 +93,8 @@ function removeObjectClasses(copy: string): void {
 }
 
 /**
- * Removes the lines that re-export a feature from a layer's top-level files. Nothing else in those
- * files refers to features.
+ * Removes the lines that re-export a feature from the files that assemble a layer. Nothing else in
+ * those files refers to features.
  */
 function removeExports(folder: string, feature: string): void {
   const exports = new RegExp(

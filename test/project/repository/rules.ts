@@ -4,7 +4,7 @@
 import { posix } from 'node:path'
 import { type Node, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
-import { featureOf, LAYERS, locate } from '../../../scripts/layout.ts'
+import { CLIENT_STARTUP, featureOf, LAYERS, locate } from '../../../scripts/layout.ts'
 import { readJson } from '../../../scripts/repository/repository-files.ts'
 import {
   commentsOf,
@@ -261,10 +261,7 @@ const COMPOSITION_ROOTS = [
   'client/features/node/index.ts',
 ]
 
-/**
- * The only files of a layer's core that may import another part of the base in that layer. The
- * client is not listed here, because its rooms are one of the `CORE_LAYERS`.
- */
+/** The only files of a layer's core that may import another part of the base in that layer. */
 const CORE_ABOVE_ROOMS = ['protocol/core/channels/messages.ts']
 
 /**
@@ -301,8 +298,7 @@ function tierProblem(path: string, target: string): string | undefined {
   }
 
   const leavesCore = from.part === 'core' && to.tier === 'base' && to.part !== 'core'
-  const isChecked = from.layer === to.layer && from.layer !== 'client'
-  if (leavesCore && isChecked && !CORE_ABOVE_ROOMS.includes(path)) {
+  if (leavesCore && from.layer === to.layer && !CORE_ABOVE_ROOMS.includes(path)) {
     return `the core may not import ${target}`
   }
 
@@ -313,6 +309,19 @@ const isClientBase = (path = '') => areaOf(path) === 'client' && locate(path).ti
 const CORE_ENTRIES = ['client/host/index.ts', 'client/host/internals.ts']
 
 /**
+ * The further files that two features import. Both create clients, and a server must be able to
+ * issue tokens and derive identities without loading one.
+ */
+const BESIDE_ENTRY: Readonly<Record<string, readonly string[]>> = {
+  node: ['client/startup/create-client.ts'],
+  server: [
+    'client/startup/hosted.ts',
+    'client/core/login/create-token.ts',
+    'client/core/identity/derive-identity.ts',
+  ],
+}
+
+/**
  * A client feature may import only two files from the core. They document what features may use.
  */
 export const coreEntry: Rule = (sources) =>
@@ -320,8 +329,10 @@ export const coreEntry: Rule = (sources) =>
     .filter(({ path }) => areaOf(path) === 'client' && featureOf(path) !== undefined)
     .flatMap((source) =>
       importsOf(source).flatMap(({ specifier, line }) => {
-        const target = targetOf(source, specifier)
-        if (target === undefined || !isClientBase(target) || CORE_ENTRIES.includes(target)) {
+        const target = targetOf(source, specifier) ?? ''
+        const isGuarded = isClientBase(target) || target.startsWith(CLIENT_STARTUP)
+        const isExempt = BESIDE_ENTRY[featureOf(source.path) ?? '']?.includes(target)
+        if (!isGuarded || isExempt || CORE_ENTRIES.includes(target)) {
           return []
         }
 
@@ -335,64 +346,56 @@ export const coreEntry: Rule = (sources) =>
       }),
     )
 
-/**
- * The folders and files of client/core, and client/rooms, from the lowest layer to the highest.
- * client/core/README.md describes them.
- */
-const CORE_LAYERS = [
-  'api',
-  'api.ts',
-  'base',
-  'identity',
-  'edge',
-  'login',
-  'client-parts.ts',
-  'client-options.ts',
-  'webrtc',
-  'link',
-  'extensions.ts',
-  'streams',
-  'channels',
-  'rooms',
-  'client-sender.ts',
-  'incoming.ts',
-  'client.ts',
-  'client-handle.ts',
-  'debug-log.ts',
-  'host',
-  'doctor',
-  'index.ts',
-  'internals.ts',
+/** The client's base, from its lowest layer to its highest. client/core/README.md describes them. */
+const CLIENT_LAYERS = [
+  'core/api/',
+  'core/api.ts',
+  'core/base/',
+  'core/identity/',
+  'core/edge/',
+  'core/login/',
+  'core/client-parts.ts',
+  'core/client-options.ts',
+  'core/webrtc/',
+  'core/link/',
+  'core/extensions.ts',
+  'core/streams/',
+  'core/channels/',
+  'core/doctor/',
+  'rooms/',
+  'runtime/',
+  'host/',
 ]
 
-/**
- * Each layer of the client's core imports only the layers below it. Types and dynamic imports count
- * too.
- */
-export const coreLayers: Rule = (sources) => {
-  const layerOf = (path: string) => {
-    const [, part = '', name = ''] = path.split('/')
-    return CORE_LAYERS.indexOf(part === 'core' ? name : part)
-  }
+/** Features, startup/ and the entry points are above all layers. */
+function clientLayerOf(path: string): number {
+  const index = CLIENT_LAYERS.findIndex((layer) => path.startsWith(`client/${layer}`))
+  return index < 0 ? Infinity : index
+}
 
-  return sources
+/** No layer of the client's base imports anything above it, not even a type or dynamically. */
+export const clientLayers: Rule = (sources) =>
+  sources
     .filter(({ path }) => isClientBase(path))
     .flatMap((source) => {
-      const layer = layerOf(source.path)
-      if (layer < 0) {
-        return [violation(source.path, 1, 'is in no layer; add it to CORE_LAYERS')]
+      const layer = clientLayerOf(source.path)
+      if (layer === Infinity) {
+        return [violation(source.path, 1, 'is in no layer; add it to CLIENT_LAYERS')]
       }
 
       return importsOf(source).flatMap(({ specifier, line }) => {
-        const target = targetOf(source, specifier)
-        if (target === undefined || !isClientBase(target) || layerOf(target) <= layer) {
-          return []
-        }
-
-        return [violation(source.path, line, `imports ${target}, which is in a higher layer`)]
+        const target = targetOf(source, specifier) ?? ''
+        const isAbove = areaOf(target) === 'client' && clientLayerOf(target) > layer
+        return isAbove ? [violation(source.path, line, `imports ${target}, which is above it`)] : []
       })
     })
-}
+
+/** The top of client/ holds only the package's entry points. */
+export const clientTop: Rule = (sources) =>
+  sources
+    .filter(({ path }) => /^client\/(?:experimental\/)?[^/]+$/.test(path))
+    .filter(({ path }) => !ENTRY_POINTS.includes(path))
+    .map(({ path }) => violation(path, 1, 'is no entry point in package.json; move it to a folder'))
 
 /**
  * The base's tests and the shared test helpers must work with all features deleted, so they may not
@@ -419,7 +422,7 @@ const ENTRY_POINTS = [
     (target) => target.default?.replace(/^\.\/dist\/(.+)\.js$/, '$1.ts') ?? [],
   ),
   // `waypost/server` exports all of this file, but shared helpers may not import that feature.
-  'client/startup/create-token.ts',
+  'client/core/login/create-token.ts',
 ]
 
 /** These helpers have to know the product's insides, so the rule does not follow their imports. */
@@ -734,7 +737,8 @@ export const RULES: Readonly<Record<string, Rule>> = {
   features,
   tiers,
   'core-entry': coreEntry,
-  'core-layers': coreLayers,
+  'client-layers': clientLayers,
+  'client-top': clientTop,
   'core-tests': coreTests,
   contract,
   cycles,

@@ -8,8 +8,8 @@
 //
 // Set SIM_TRACE=1 to print every request and socket.
 
+import type * as Tokens from '../../../client/core/login/create-token.ts'
 import type { ReadyWaypost, WaypostError } from '../../../client/index.ts'
-import type * as Tokens from '../../../client/startup/create-token.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'
 import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/clients/tokens.ts'

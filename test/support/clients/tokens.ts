@@ -1,6 +1,6 @@
 // Settings of a closed edge, and clients with tokens for it.
 
-import { type Access, createToken } from '../../../client/startup/create-token.ts'
+import { type Access, createToken } from '../../../client/core/login/create-token.ts'
 
 export const TOKEN_SECRET = 'a secret of tests that no deployment has'
 /** Yields the backend's keys. `LocalEdge`, `startCloudEdge()` and simulated teams have it. */

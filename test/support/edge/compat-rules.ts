@@ -2,7 +2,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it, vi } from 'vitest'
-import { createToken } from '../../../client/startup/create-token.ts'
+import { createToken } from '../../../client/core/login/create-token.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { TOKEN_SECRET } from '../clients/tokens.ts'
 import { administered, asAdmin } from './admin.ts'

@@ -2,7 +2,7 @@
 // server can add users before their first login.
 
 import type { PeerId } from '../../../../protocol/core/identity/peer-id.ts'
-import { deriveIdentity } from '../../../startup/derive-identity.ts'
+import { deriveIdentity } from '../../../core/identity/derive-identity.ts'
 import { encodeKeyRecord, SEALING_SEED_LABEL } from '../../users/index.ts'
 
 /** Resolves to the peer id and the signed public keys that belong to an identity secret. */

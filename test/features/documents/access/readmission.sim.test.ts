@@ -2,7 +2,7 @@
 // time.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { Access } from '../../../../client/startup/create-token.ts'
+import type { Access } from '../../../../client/core/login/create-token.ts'
 import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Team } from '../../../sim/clients/team.ts'
 import { createFile } from '../simulated-file.ts'
 

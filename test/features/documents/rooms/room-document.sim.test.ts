@@ -2,8 +2,8 @@
 // The test stands in for the application's server, so that it decides when keys change and arrive.
 
 import { expect, it } from 'vitest'
+import type { Access } from '../../../../client/core/login/create-token.ts'
 import type { RoomDocument } from '../../../../client/features/documents/index.ts'
-import type { Access } from '../../../../client/startup/create-token.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import { documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'

@@ -3,7 +3,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { createIdentitySecret, createToken } from '../../../../client/startup/create-token.ts'
+import { createIdentitySecret, createToken } from '../../../../client/core/login/create-token.ts'
 import { listDevices, removeDevice } from '../../../../client/users.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { newRoom, openClient } from '../../../support/clients/clients.ts'

@@ -4,6 +4,7 @@
 
 export * as Y from 'yjs'
 export { attachments } from '../../../../client/attachments.ts'
+export { createIdentitySecret, createToken } from '../../../../client/core/login/create-token.ts'
 export { BlockFetcher } from '../../../../client/dht/content/block-fetcher.ts'
 export { downloadWhenAvailable } from '../../../../client/features/attachments/index.ts'
 export {
@@ -32,7 +33,6 @@ export { getEdges, getLinkTuning } from '../../../../client/host/internals.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
 export { getClient } from '../../../../client/runtime/client.ts'
-export { createIdentitySecret, createToken } from '../../../../client/startup/create-token.ts'
 export { moveDocuments } from '../../../../client/startup/document-mover.ts'
 export {
   acceptKey,

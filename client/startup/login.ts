@@ -18,12 +18,7 @@ import {
   parseUser,
   toIdentityName,
 } from '../core/login/identity-name.ts'
-import {
-  allowsOfflineStart,
-  awaitAnswer,
-  callLoginHandler,
-  checkAuth,
-} from '../core/login/login-handler.ts'
+import { allowsOfflineStart, awaitAnswer, checkAuth } from '../core/login/login-handler.ts'
 import {
   type Auth,
   type FirstRequest,
@@ -141,19 +136,6 @@ function conflictError({ hasServerSecret }: LoginSession): WaypostError {
   return new WaypostError('identity-conflict', 'this user already has another identity', {
     hint: `${advice} If that one is lost, pass \`replace: { identity: true }\`.`,
   })
-}
-
-/**
- * Asks the handler to end all logins of the user. A login that has already ended cannot end the
- * others, so its 401 does not count as success.
- */
-export async function endAllLogins(auth: Auth): Promise<void> {
-  checkAuth(auth)
-
-  const answer = await callLoginHandler(auth, { action: 'sign-out-everywhere' })
-  if (answer !== 'done') {
-    throw signedOutError()
-  }
 }
 
 function checkLoginOptions(
@@ -348,7 +330,7 @@ function followAccess(client: WaypostClient, session: LoginSession): void {
 
 async function stayInWaitingRoom(client: WaypostClient, stay: AbortController): Promise<void> {
   const isWanted = () => !stay.signal.aborted && !client.isClosed
-  const { enterWaitingRoom } = await loadCode(() => import('./waiting-room.ts'), {
+  const { enterWaitingRoom } = await loadCode(() => import('../host/waiting-room.ts'), {
     retryWhile: isWanted,
   })
 

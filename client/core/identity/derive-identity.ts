@@ -1,11 +1,11 @@
 // Derives an identity from its secret, without a client and without storing anything. The
 // application's server uses this (server/), and no page ever loads it.
 
-import { FEATURE_KEY_LABEL, identityFromRoot } from '../../protocol/core/identity/root-key.ts'
-import { featureSecret } from '../core/identity/feature-secret.ts'
-import { withSession } from '../core/identity/identity.ts'
-import { rootFromSecret } from '../core/identity/identity-secret.ts'
-import { openSuite } from '../core/identity/open-suite.ts'
+import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
+import { featureSecret } from './feature-secret.ts'
+import { withSession } from './identity.ts'
+import { rootFromSecret } from './identity-secret.ts'
+import { openSuite } from './open-suite.ts'
 
 type Purpose = Parameters<typeof featureSecret>[2]
 

@@ -7,9 +7,9 @@ import {
   DEFAULT_AUDIENCE,
   TOKEN_LENGTH_MAX,
   TOKEN_SECRET_LENGTH_MIN,
-} from '../../protocol/core/access/access.ts'
-import type { DeclaredLogin } from '../../protocol/core/base/declarations.ts'
-import { IDENTITY_SECRET_PREFIX } from '../../protocol/core/identity/secret-format.ts'
+} from '../../../protocol/core/access/access.ts'
+import type { DeclaredLogin } from '../../../protocol/core/base/declarations.ts'
+import { IDENTITY_SECRET_PREFIX } from '../../../protocol/core/identity/secret-format.ts'
 
 export type { Access }
 
