@@ -22,9 +22,9 @@ import {
   type FeatureHost,
   nowMs,
   type Room,
+  TIMER_MAX_MS,
   within,
 } from '../host/index.ts'
-import { TIMER_MAX_MS } from '../host/internals.ts'
 import type { BalancerRequestOptions, DhtCalls } from './api.ts'
 import { skipUnavailable } from './errors.ts'
 

@@ -1,8 +1,7 @@
 // The edges that a client lists in its announcement, and recommends to its peers.
 
 import { OWN_EDGES_MAX } from '../../protocol/core/failover/limits.ts'
-import type { FeatureHost } from '../host/index.ts'
-import { getEdges, normalizeEdgeUrl } from '../host/internals.ts'
+import { type FeatureHost, getEdges, normalizeEdgeUrl } from '../host/index.ts'
 
 /**
  * Returns the edges at which other peers can reach this client. An edge whose URL has a path is

@@ -23,8 +23,7 @@ import {
   type Key,
   recordExpiryMs,
 } from '../../protocol/dht/types.ts'
-import type { FeatureHost } from '../host/index.ts'
-import type { EdgeClock } from '../host/internals.ts'
+import type { EdgeClock, FeatureHost } from '../host/index.ts'
 import type { Provider } from './api.ts'
 import { unverifiedError } from './errors.ts'
 import {

@@ -16,8 +16,15 @@ import {
   readSignedRecord,
 } from '../../protocol/dht/records/signed-record.ts'
 import type { Key } from '../../protocol/dht/types.ts'
-import { type CallOptions, checkOptions, wallClockMs, within } from '../host/index.ts'
-import { checkNetwork, getSuiteOptions, parseEdgeUrl } from '../host/internals.ts'
+import {
+  type CallOptions,
+  checkNetwork,
+  checkOptions,
+  getSuiteOptions,
+  parseEdgeUrl,
+  wallClockMs,
+  within,
+} from '../host/index.ts'
 import type { AnyCid, ResolvedName } from './api.ts'
 import { contentOf, parseContentAddress, RAW } from './content/cids.ts'
 import { type DhtEdge, fetchRecord } from './edge-source.ts'

@@ -1,8 +1,7 @@
 // Renews DHT entries before they expire, for as long as the client is open. All times are in
 // milliseconds since 1970, according to the edge's clock.
 
-import { type Alarm, nowMs, setAlarm } from '../host/index.ts'
-import type { EdgeClock } from '../host/internals.ts'
+import { type Alarm, type EdgeClock, nowMs, setAlarm } from '../host/index.ts'
 
 /**
  * Delay before a failed renewal is retried. Renewals start with a quarter of the lifetime left,

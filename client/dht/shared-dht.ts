@@ -3,8 +3,15 @@
 
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
-import { checkOptions, type FeatureHost, loadCode, type OpenHandle, within } from '../host/index.ts'
-import { isServer, missingFeatureError } from '../host/internals.ts'
+import {
+  checkOptions,
+  type FeatureHost,
+  isServer,
+  loadCode,
+  missingFeatureError,
+  type OpenHandle,
+  within,
+} from '../host/index.ts'
 import type { DhtCallOptions, DhtCalls, KnownPeer, PeersOptions } from './api.ts'
 import { DhtClient } from './dht.ts'
 import type { Mesh } from './mesh/mesh.ts'

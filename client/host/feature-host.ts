@@ -1,6 +1,4 @@
 // What a feature sees of a client. A feature gets its host from `getFeatureHost(waypost, 'name')`.
-//
-// The few features that change how the client itself works also use ./internals.ts.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'

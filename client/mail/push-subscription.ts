@@ -3,13 +3,8 @@
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
-import {
-  type EdgeAccess,
-  type EdgeRequest,
-  type FeatureHost,
-  responseError,
-} from '../host/index.ts'
-import { getEdges } from '../host/internals.ts'
+import { responseError } from '../../protocol/core/edge/error-response.ts'
+import { type EdgeAccess, type EdgeRequest, type FeatureHost, getEdges } from '../host/index.ts'
 
 const PUSH_ENDPOINT = 'push endpoint'
 

@@ -5,17 +5,20 @@ import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { parseEdgeError, parseJsonBody } from '../../protocol/core/edge/error-response.ts'
+import {
+  parseEdgeError,
+  parseJsonBody,
+  responseError,
+} from '../../protocol/core/edge/error-response.ts'
+import { refusalError } from '../../protocol/core/edge/refusal-error.ts'
 import { getUsers } from '../features/users/index.ts'
 import {
   type EdgeAccess,
   type EdgeRequest,
+  getEdges,
   getFeatureHost,
-  refusalError,
-  responseError,
   type Waypost,
 } from '../host/index.ts'
-import { getEdges } from '../host/internals.ts'
 import {
   forgetSubscription,
   rememberSubscription,

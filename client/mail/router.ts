@@ -9,29 +9,27 @@ import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { getUsers } from '../features/users/index.ts'
 import {
   checkDuration,
+  describeRecipient,
+  distinctRecipients,
+  extendCore,
   type FeatureHost,
+  getClientHandle,
+  getEdges,
   getFeatureHost,
+  isOnDevice,
+  type LinkedMessage,
   loadCode,
+  loadRequestCode,
+  type MessageRouter,
   nowMs,
+  parseRecipient,
+  type RoutedMessage,
+  type RouterPort,
   type To,
   type Via,
   type Waypost,
   within,
 } from '../host/index.ts'
-import {
-  describeRecipient,
-  distinctRecipients,
-  extendCore,
-  getClientHandle,
-  getEdges,
-  isOnDevice,
-  type LinkedMessage,
-  loadRequestCode,
-  type MessageRouter,
-  parseRecipient,
-  type RoutedMessage,
-  type RouterPort,
-} from '../host/internals.ts'
 import type { Mail } from './mail.ts'
 
 /** Mail gets at least this long to start, so that a message with a short timeout is still sent. */

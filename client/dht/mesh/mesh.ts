@@ -32,12 +32,12 @@ import {
 import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
 import {
   type FeatureHost,
+  getConnectivity,
   getFeatureHost,
   MachineRunner,
   perPeer,
   type Waypost,
 } from '../../host/index.ts'
-import { getConnectivity } from '../../host/internals.ts'
 import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
 import {
   providedKeyToItem,

@@ -14,8 +14,7 @@ import {
   NODE_PROOF_OF_WORK_BYTES,
   type NodeClaim,
 } from '../../../protocol/dht/records/announcement.ts'
-import type { Storage } from '../../host/index.ts'
-import { solve } from '../../host/internals.ts'
+import { type Storage, solve } from '../../host/index.ts'
 
 const STORAGE_KEY = 'claim'
 const CLAIM: t.Codec<NodeClaim> = t.record({

@@ -16,13 +16,13 @@ import type { Holder, HolderListener } from '../../features/connections/index.ts
 import {
   type Endpoint,
   type FeatureHost,
+  getLinks,
   MachineRunner,
   meet,
   nowMs,
   type SelectiveMeeting,
   setAlarm,
 } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
 import { type LocalNode, MEMBER_METADATA } from './node-id.ts'
 
 /** A new link is released if the peer has not sent its mesh hello within this time. */

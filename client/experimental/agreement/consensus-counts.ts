@@ -1,7 +1,6 @@
 // Counts this client's part in agreements, for its reports to the edge.
 
-import { type FeatureHost, oncePer } from '../../host/index.ts'
-import { extendCore } from '../../host/internals.ts'
+import { extendCore, type FeatureHost, oncePer } from '../../host/index.ts'
 
 type Counts = {
   /** How many decisions this client was entitled to vote on. */

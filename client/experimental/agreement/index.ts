@@ -15,11 +15,11 @@ import {
   type Handle,
   type OpenHandle,
   openHandle,
+  openSuite,
   type Room,
   type Waypost,
   whenReady,
 } from '../../host/index.ts'
-import { openSuite } from '../../host/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'

@@ -1,7 +1,12 @@
 // Passes a client's incoming messages and link changes to all agreements that it has open.
 
-import { type Endpoint, type FeatureHost, oncePer, oncePerMicrotask } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  getLinks,
+  oncePer,
+  oncePerMicrotask,
+} from '../../host/index.ts'
 
 interface RoutedAgreement {
   /** Gets the messages for all agreements, and ignores those that are not its own. */

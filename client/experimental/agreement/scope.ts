@@ -9,8 +9,14 @@ import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { configure } from '../../features/connections/index.ts'
-import { type ApplicationRoom, type Endpoint, type FeatureHost, meet } from '../../host/index.ts'
-import { getEdges, requireSubtle } from '../../host/internals.ts'
+import {
+  type ApplicationRoom,
+  type Endpoint,
+  type FeatureHost,
+  getEdges,
+  meet,
+  requireSubtle,
+} from '../../host/index.ts'
 import type { Decision } from './api.ts'
 import { isPeerList } from './keys.ts'
 

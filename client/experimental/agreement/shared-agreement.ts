@@ -14,8 +14,15 @@ import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/w
 import { kindOfKey } from '../../../protocol/experimental/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/experimental/agreement/ledger.ts'
 import { EDGE, type SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import type { Endpoint, FeatureHost, OpenHandle, Resource } from '../../host/index.ts'
-import { asLoadError, getLinks, lockLostError } from '../../host/internals.ts'
+import {
+  asLoadError,
+  type Endpoint,
+  type FeatureHost,
+  getLinks,
+  lockLostError,
+  type OpenHandle,
+  type Resource,
+} from '../../host/index.ts'
 import { createAccess, registerAccess } from './access.ts'
 import type { AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { ApprovalRequests } from './approvals.ts'

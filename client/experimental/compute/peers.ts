@@ -22,10 +22,11 @@ import {
   type ApplicationRoom,
   type Endpoint,
   type FeatureHost,
+  getLinks,
   nowMs,
+  toContact,
   type WaypostStream,
 } from '../../host/index.ts'
-import { getLinks, toContact } from '../../host/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { PeerStreams } from './peer-streams.ts'
 import { getRoomRouter } from './room-router.ts'

@@ -3,8 +3,7 @@
 // to its result. The peer that runs the task has one from the task's arrival to its answer.
 
 import type { Frame } from '../../../protocol/experimental/compute/frames.ts'
-import type { FeatureHost } from '../../host/index.ts'
-import type { SpanOutcome } from '../../host/internals.ts'
+import type { FeatureHost, SpanOutcome } from '../../host/index.ts'
 
 /**
  * Maximum number of open spans in each role. Without a limit, they would pile up if a peer sent

@@ -14,8 +14,7 @@ import {
   type Observation,
   type TopologyChange,
 } from '../../../protocol/experimental/dag/network-state.ts'
-import type { FeatureHost } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
+import { type FeatureHost, getLinks } from '../../host/index.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
 import type { Dag } from './api.ts'
 

@@ -9,7 +9,7 @@ import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import * as t from '../../../protocol/core/base/formats/codec.ts'
 import type { Batch } from '../../../protocol/experimental/dag/batch.ts'
 import * as wire from '../../../protocol/experimental/dag/crypto/wire.ts'
-import { openSuite } from '../../host/internals.ts'
+import { openSuite } from '../../host/index.ts'
 import { type Decision, verifyDecision } from '../agreement/index.ts'
 import type { FinalVertex, VerifiedVertex, Vertex } from './api.ts'
 

@@ -2,6 +2,11 @@
 // channel in one of the user's private documents. This file writes the channel's traffic into that
 // document, and presents it to the application. store.ts has the document's layout.
 
+import type {
+  ChannelName,
+  DeclaredMessage,
+  NameArgument,
+} from '../../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
@@ -10,35 +15,30 @@ import { openPrivateDocument, type PrivateDocument } from '../../features/docume
 import { whenLoaded, whenStored } from '../../features/documents/internals.ts'
 import {
   type Channel,
-  type ChannelName,
   checkDuration,
   checkOptions,
-  type DeclaredMessage,
   type FeatureHost,
+  getClientHandle,
+  getExtensions,
   getFeatureHost,
   type Handle,
   Listeners,
   MAIL_HISTORIES_FOLDER,
-  type NameArgument,
+  missingFeatureError,
   type On,
   oncePer,
   oncePerMicrotask,
+  parseRecipient,
+  runSchema,
   type Schema,
+  type SchemaResult,
+  sendToEach,
   type To,
   type Waypost,
+  watchSends,
   whenReady,
   within,
 } from '../../host/index.ts'
-import {
-  getClientHandle,
-  getExtensions,
-  missingFeatureError,
-  parseRecipient,
-  runSchema,
-  type SchemaResult,
-  sendToEach,
-  watchSends,
-} from '../../host/internals.ts'
 import type {
   HistoryMessage,
   MailHistory,

@@ -3,8 +3,7 @@
 
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { extendDht, ownAnnouncement } from '../../dht/index.ts'
-import { getFeatureHost, type Waypost } from '../../host/index.ts'
-import { getEdges } from '../../host/internals.ts'
+import { getEdges, getFeatureHost, type Waypost } from '../../host/index.ts'
 import { PeerExchange } from './peer-exchange.ts'
 import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
 

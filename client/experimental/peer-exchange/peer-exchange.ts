@@ -7,6 +7,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { responseError } from '../../../protocol/core/edge/error-response.ts'
 import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -28,8 +29,7 @@ import type {
   Verification,
 } from '../../../protocol/experimental/peer-exchange/types.ts'
 import { type KnownPeer, ownEdges } from '../../dht/index.ts'
-import { type FeatureHost, MachineRunner, nowMs, perPeer, responseError } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
+import { type FeatureHost, getLinks, MachineRunner, nowMs, perPeer } from '../../host/index.ts'
 import {
   normalizeReferredUrl,
   offerAndSaveReferredEdges,

@@ -9,8 +9,7 @@ import {
   REFERRED_EDGES_STORED_MAX,
 } from '../../../protocol/core/failover/limits.ts'
 import type { ReferredEdge } from '../../../protocol/experimental/peer-exchange/edge-table.ts'
-import { type FeatureHost, wallClockMs } from '../../host/index.ts'
-import { getEdges, normalizeEdgeUrl } from '../../host/internals.ts'
+import { type FeatureHost, getEdges, normalizeEdgeUrl, wallClockMs } from '../../host/index.ts'
 
 const STORAGE_KEY = 'referred edges'
 

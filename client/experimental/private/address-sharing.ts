@@ -12,7 +12,7 @@ import {
   type PrivateAddress,
   tryDecodeAddress,
 } from '../../../protocol/experimental/private/address.ts'
-import { listRoomLinks } from '../../host/internals.ts'
+import { listRoomLinks } from '../../host/index.ts'
 import type { RoutesContext } from './context.ts'
 import type { PrivateSender } from './sender.ts'
 

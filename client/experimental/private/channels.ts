@@ -17,15 +17,18 @@ import {
 } from '../../../protocol/experimental/private/limits.ts'
 import {
   type ChannelOptions,
+  Channels,
   type Contact,
   checkOptions,
   type Endpoint,
+  getOpenHandle,
+  NO_ROOM,
   type OpenHandle,
+  refuseUnknown,
   type SendOptions,
   type To,
   type Via,
 } from '../../host/index.ts'
-import { Channels, getOpenHandle, NO_ROOM, refuseUnknown } from '../../host/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import { resolveRecipient } from './recipient.ts'

@@ -6,8 +6,8 @@ import {
   type FeatureHost,
   nowMs as localNowMs,
   setAlarm as setLocalAlarm,
+  type Time,
 } from '../../host/index.ts'
-import type { Time } from '../../host/internals.ts'
 
 export class EdgeClock {
   readonly tickMs: number

@@ -8,8 +8,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../../protocol/experimental/private/frames.ts'
-import { type Endpoint, type FeatureHost, type Meeting, meet } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
+import { type Endpoint, type FeatureHost, getLinks, type Meeting, meet } from '../../host/index.ts'
 
 interface HopRoom {
   readonly room: Meeting

@@ -13,16 +13,18 @@ import {
   checkChoice,
   checkOptions,
   type FeatureHost,
+  getEdges,
   getFeatureHost,
   type Handle,
   type HandleEvents,
+  isServer,
   loadCode,
+  lockLostError,
   openHandle,
   type Resource,
   type Waypost,
   whenReady,
 } from '../../host/index.ts'
-import { getEdges, isServer, lockLostError } from '../../host/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { Directory } from './directory.ts'

@@ -19,11 +19,11 @@ import { POLL_TICKS, SEND_TIMEOUT_TICKS } from '../../../protocol/experimental/p
 import {
   type CallOptions,
   checkOptions,
+  getEdges,
   type HandleEvents,
   type Resource,
   within,
 } from '../../host/index.ts'
-import { getEdges } from '../../host/internals.ts'
 import { AddressSharing } from './address-sharing.ts'
 import type { PrivateStatus } from './api.ts'
 import { PrivateChannels } from './channels.ts'

@@ -3,15 +3,15 @@
 'use client'
 
 import { useContext, useEffect } from 'react'
+import type {
+  ChannelName,
+  DeclaredMessage,
+  NameArgument,
+} from '../../../protocol/core/base/declarations.ts'
 import { ClientContext, useClient } from '../../features/react/provider.ts'
 import { useFeatureHandle, waitUntilReady } from '../../features/react/use-handle.ts'
 import { useLatest, useSelected, useValue } from '../../features/react/values.ts'
-import {
-  type ChannelName,
-  type DeclaredMessage,
-  loadCode,
-  type NameArgument,
-} from '../../host/index.ts'
+import { loadCode } from '../../host/index.ts'
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
 import type {
   HistoryMessage,

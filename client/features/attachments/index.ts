@@ -21,6 +21,7 @@ import {
 import {
   checkDuration,
   checkOptions,
+  extendCore,
   type FeatureHost,
   getFeatureHost,
   nowMs,
@@ -28,7 +29,6 @@ import {
   type Waypost,
   whenReady,
 } from '../../host/index.ts'
-import { extendCore } from '../../host/internals.ts'
 import type {
   Attachment,
   AttachmentCallOptions,

@@ -10,19 +10,20 @@ import { parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { parseEdgeError, responseError } from '../../../protocol/core/edge/error-response.ts'
+import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import { CHUNK_BYTES, CHUNK_OVERHEAD_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
 import { ACCESS_KEY_HEADER } from '../../../protocol/features/attachments/service.ts'
 import {
   type EdgeAccess,
   type FeatureHost,
+  getEdges,
   nowMs,
   oncePer,
-  refusalError,
-  responseError,
+  setProgressDeadline,
   within,
 } from '../../host/index.ts'
-import { getEdges, parseEdgeError, setProgressDeadline } from '../../host/internals.ts'
 import type { AttachmentCallOptions } from './api.ts'
 import { ChunkWindow } from './chunk-window.ts'
 

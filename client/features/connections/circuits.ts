@@ -25,8 +25,15 @@ import {
   toEndpointKey,
 } from '../../../protocol/features/connections/frames.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import { type Endpoint, type FeatureHost, nowMs } from '../../host/index.ts'
-import { type CircuitEnd, getLinks, getLinkTuning, getRooms } from '../../host/internals.ts'
+import {
+  type CircuitEnd,
+  type Endpoint,
+  type FeatureHost,
+  getLinks,
+  getLinkTuning,
+  getRooms,
+  nowMs,
+} from '../../host/index.ts'
 import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { Forwarder } from './forwarder.ts'
 import { type Traffic, trySend } from './traffic.ts'

@@ -22,11 +22,13 @@ import {
   checkChoice,
   checkOptions,
   type Endpoint,
+  extendCore,
   type FeatureHost,
+  getLinks,
+  getLinkTuning,
   nowMs,
   setAlarm,
 } from '../../host/index.ts'
-import { extendCore, getLinks, getLinkTuning } from '../../host/internals.ts'
 import { Circuits } from './circuits.ts'
 import type { Probes } from './paths/probes.ts'
 import { Pool } from './pool.ts'

@@ -2,7 +2,7 @@
 // tabs and devices in data saver mode do not.
 
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import { isServer } from '../../host/internals.ts'
+import { isServer } from '../../host/index.ts'
 
 interface Device {
   readonly userAgent: string

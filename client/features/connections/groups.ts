@@ -27,13 +27,14 @@ import {
   type Alarm,
   type Endpoint,
   type FeatureHost,
+  getConnectivity,
+  isServer,
   meet,
   nowMs,
   oncePerMicrotask,
   type SelectiveMeeting,
   setAlarm,
 } from '../../host/index.ts'
-import { getConnectivity, isServer } from '../../host/internals.ts'
 import { deviceCanForward } from './device.ts'
 
 /** What a peer says about itself in the roster. */

@@ -5,14 +5,16 @@
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import {
+  extendCore,
   type FeatureHost,
   getFeatureHost,
+  getLinkTuning,
   loadCode,
   nowMs,
   oncePer,
+  type StreamShaper,
   type Waypost,
 } from '../../host/index.ts'
-import { extendCore, getLinkTuning, type StreamShaper } from '../../host/internals.ts'
 import { Probes } from './paths/probes.ts'
 
 /** Returns the client's loader. The first call creates it, which installs the feature. */

@@ -22,8 +22,13 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../../protocol/features/connections/topology/types.ts'
-import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  getLinks,
+  MachineRunner,
+  nowMs,
+} from '../../host/index.ts'
 import type { Circuits } from './circuits.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'

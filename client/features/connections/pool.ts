@@ -14,13 +14,15 @@ import type { ConnectionSettings } from '../../../protocol/features/connections/
 import {
   type Alarm,
   type Endpoint,
+  extendCore,
   type FeatureHost,
+  getLinks,
+  isServer,
   MachineRunner,
   nowMs,
   oncePerMicrotask,
   setAlarm,
 } from '../../host/index.ts'
-import { extendCore, getLinks, isServer } from '../../host/internals.ts'
 import type { Circuits } from './circuits.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'

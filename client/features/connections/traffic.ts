@@ -24,8 +24,14 @@ import {
 } from '../../../protocol/features/connections/frames.ts'
 import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
-import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../../host/index.ts'
-import { getLinks, type StreamShaper } from '../../host/internals.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  getLinks,
+  MachineRunner,
+  nowMs,
+  type StreamShaper,
+} from '../../host/index.ts'
 import type { OverlaySendOptions } from './types.ts'
 
 /** The size of a link's largest encrypted packet, together with the frame that forwards it. */

@@ -9,6 +9,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { parseEdgeError, responseError } from '../../../protocol/core/edge/error-response.ts'
 import {
   CATALOGUE_SALT,
   documentId,
@@ -25,14 +26,15 @@ import {
   type RoomKey as Grant,
   type RoomKeyRequest,
 } from '../../../protocol/features/documents/room-key.ts'
-import { type EdgeAccess, type FeatureHost, loadCode, responseError } from '../../host/index.ts'
 import {
+  type EdgeAccess,
+  type FeatureHost,
   getEdges,
   getExtensions,
   getReplacement,
   type Identity,
-  parseEdgeError,
-} from '../../host/internals.ts'
+  loadCode,
+} from '../../host/index.ts'
 import { type DocumentTarget, type DocumentUrl, parseId } from './document-url.ts'
 import type { DocumentOrigin } from './list/notes.ts'
 import { hasErased } from './storage/erasures.ts'

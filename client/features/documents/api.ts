@@ -1,9 +1,9 @@
 // The public types of `waypost/documents`.
 
+import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type {
   CallOptions,
-  DeclaredPresence,
   Handle,
   HandleEvents,
   HandleOptions,

@@ -20,7 +20,6 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'
-import { Listeners, loadCode, oncePer, type Resource, type Waypost } from '../../host/index.ts'
 import {
   asLoadError,
   delayClientUntil,
@@ -30,9 +29,14 @@ import {
   getOpenHandle,
   ignoreStorageFailure,
   keepTrying,
+  Listeners,
+  loadCode,
+  oncePer,
   openEarlyStorage,
+  type Resource,
+  type Waypost,
   withDownloadTimeout,
-} from '../../host/internals.ts'
+} from '../../host/index.ts'
 import type { PrivateDocumentEvents, Role } from './api.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { LocalDocument, openDocumentChannel, reportUncaught } from './local-document.ts'

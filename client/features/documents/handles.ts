@@ -9,15 +9,18 @@ import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../../protocol/features/document
 import {
   type CallOptions,
   checkOptions,
+  delayClose,
+  getOpenHandle,
+  getOpenRoom,
   type Handle,
   loadCode,
+  mergePresence,
   OpenHandle,
   type Room,
   shareResource,
   type Waypost,
   within,
 } from '../../host/index.ts'
-import { delayClose, getOpenHandle, getOpenRoom, mergePresence } from '../../host/internals.ts'
 import type {
   DocumentOptions,
   PrivateDocument,

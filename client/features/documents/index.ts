@@ -3,17 +3,18 @@
 // A page should show its stored documents before the client has started. This file's static imports
 // are enough for that, and the rest loads on demand. README.md describes the parts.
 
+import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
 import {
   type CallOptions,
-  type DeclaredPresence,
+  getClientHandle,
   loadCode,
   nowMs,
   type Room,
   type Waypost,
   whenReady,
+  withDownloadTimeout,
   within,
 } from '../../host/index.ts'
-import { getClientHandle, withDownloadTimeout } from '../../host/internals.ts'
 import type {
   DocumentOptions,
   ListedDocument,

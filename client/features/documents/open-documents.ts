@@ -13,17 +13,20 @@ import type { DocumentProblem } from '../../../protocol/features/documents/probl
 import {
   BOOKKEEPING_MARK,
   type CallOptions,
+  type Changes,
   documentIdInKey,
   type EdgeAccess,
+  extendCore,
   type FeatureHost,
+  getEdges,
   getFeatureHost,
+  isServer,
   loadCode,
   oncePer,
   QUEUED_FILES_FOLDER,
   type Waypost,
   wallClockMs,
 } from '../../host/index.ts'
-import { type Changes, extendCore, getEdges, isServer } from '../../host/internals.ts'
 import { type DocumentAccess, type FoundDocument, findAccess, getDocumentEdge } from './access.ts'
 import type { DocumentSettings } from './application-document.ts'
 import type { DocumentTarget } from './document-url.ts'

@@ -1,6 +1,7 @@
 // The types of `waypost/calls`.
 
-import type { DeclaredPresence, Handle, HandleEvents, On, RoomPeer, To } from '../../host/index.ts'
+import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
+import type { Handle, HandleEvents, On, RoomPeer, To } from '../../host/index.ts'
 
 /** The audio and video of a room, as returned by `openCall()`. It has the state of its room. */
 export interface RoomCall<Presence extends object = DeclaredPresence> extends Handle {

@@ -5,20 +5,20 @@
 // belongs to one. An event waits until the endpoint is in that room, and until the application
 // listens for it.
 
+import type { Fields } from '../../../protocol/core/base/declarations.ts'
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { ListedStream } from '../../../protocol/features/media/signals.ts'
 import {
   type Endpoint,
   type FeatureHost,
-  type Fields,
+  getRooms,
   type Listeners,
   type OpenHandle,
   oncePer,
   type RoomAccess,
   type Waypost,
 } from '../../host/index.ts'
-import { getRooms } from '../../host/internals.ts'
 import type { CallEvents } from './api.ts'
 import type { Blockage } from './blockage.ts'
 

@@ -21,8 +21,13 @@ import type {
   Signal,
   SignalContent,
 } from '../../../protocol/features/media/signals.ts'
-import type { Endpoint, FeatureHost, RoomAccess, To } from '../../host/index.ts'
-import { getConnectivity } from '../../host/internals.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  getConnectivity,
+  type RoomAccess,
+  type To,
+} from '../../host/index.ts'
 import type { CallBlockedReason } from './api.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallStreams } from './call-streams.ts'

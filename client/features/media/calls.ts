@@ -12,8 +12,16 @@ import {
   RESTARTING_PEERS_MAX,
 } from '../../../protocol/features/media/signals.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
-import { type Endpoint, type FeatureHost, nowMs, type To } from '../../host/index.ts'
-import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../../host/internals.ts'
+import {
+  belongsTo,
+  type Endpoint,
+  type FeatureHost,
+  getRooms,
+  nowMs,
+  parseRecipient,
+  type To,
+  watchNetwork,
+} from '../../host/index.ts'
 import { Call, type SharedStream } from './call.ts'
 
 /**

@@ -1,28 +1,25 @@
 // Implements `openCall()`, and passes the peers' messages to `Calls` (calls.ts).
 
+import type { DeclaredPresence, Fields } from '../../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import {
   checkOptions,
-  type DeclaredPresence,
+  distinctRecipients,
   enableFeature,
-  type Fields,
+  extendCore,
   getApplicationRoom,
   getFeatureHost,
-  OpenHandle,
-  oncePer,
-  type Room,
-  type Waypost,
-} from '../../host/index.ts'
-import {
-  distinctRecipients,
-  extendCore,
   getOpenHandle,
   getOpenRoom,
   getRooms,
+  OpenHandle,
+  oncePer,
+  type Room,
   SharedResource,
-} from '../../host/internals.ts'
+  type Waypost,
+} from '../../host/index.ts'
 import { enableConnections } from '../connections/index.ts'
 import type { CallEvents, RoomCall, ShareOptions } from './api.ts'
 import type { CallStatus } from './call.ts'

@@ -30,13 +30,15 @@ import {
 } from '../../../protocol/features/monitoring/report-schedule.ts'
 import type { ReportedOutsideLink } from '../../../protocol/features/monitoring/telemetry.ts'
 import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
-import { loadCode, nowMs, type Waypost } from '../../host/index.ts'
 import {
   createReportSource,
+  loadCode,
+  nowMs,
   type ReportSource,
   type RoomLink,
   type RoomLinks,
-} from '../../host/internals.ts'
+  type Waypost,
+} from '../../host/index.ts'
 import type { MessageCounts, ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /** First reports are delayed by up to this fraction, so that a crowd does not report at once. */

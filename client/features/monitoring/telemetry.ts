@@ -22,8 +22,15 @@ import {
   type ReportedSpan,
 } from '../../../protocol/features/monitoring/telemetry.ts'
 import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
-import { type Alarm, nowMs, setAlarm } from '../../host/index.ts'
-import type { ReportSource, SpanOutcome, SpanStart, Tracer } from '../../host/internals.ts'
+import {
+  type Alarm,
+  nowMs,
+  type ReportSource,
+  type SpanOutcome,
+  type SpanStart,
+  setAlarm,
+  type Tracer,
+} from '../../host/index.ts'
 
 export interface ReportSettings {
   readonly reportEveryMs?: number

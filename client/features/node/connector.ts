@@ -17,14 +17,16 @@ import {
   findPortStep,
   predictedCandidates,
 } from '../../../protocol/features/node/port-prediction.ts'
-import { type Endpoint, type FeatureHost, nowMs } from '../../host/index.ts'
 import {
   type Connector,
   type DirectPathHost,
+  type Endpoint,
   extendCore,
+  type FeatureHost,
   type NatObservation,
+  nowMs,
   observeNat,
-} from '../../host/internals.ts'
+} from '../../host/index.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts, mayDial } from './local-addresses.ts'
 import { NodePath } from './node-path.ts'

@@ -22,6 +22,7 @@ import {
   checkOptions,
   type Endpoint,
   type FeatureHost,
+  getLinks,
   Listeners,
   MachineRunner,
   type Meeting,
@@ -30,7 +31,6 @@ import {
   oncePer,
   type Waypost,
 } from '../../host/index.ts'
-import { getLinks } from '../../host/internals.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { GroupKey, TAG_BYTES } from './group-key.ts'

@@ -19,8 +19,7 @@ import {
   tcpLine,
   transportsBetween,
 } from '../../../protocol/features/node/addresses.ts'
-import type { PeerId } from '../../host/index.ts'
-import type { DirectPath, DirectPathHost } from '../../host/internals.ts'
+import type { DirectPath, DirectPathHost, PeerId } from '../../host/index.ts'
 import type { NodeConnector } from './connector.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'

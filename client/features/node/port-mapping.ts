@@ -21,8 +21,7 @@ import {
   PCP,
   PCP_NONCE_BYTES,
 } from '../../../protocol/features/node/port-mapping.ts'
-import type { Alarm } from '../../host/index.ts'
-import { leaseClockMs, setLeaseAlarm } from '../../host/internals.ts'
+import { type Alarm, leaseClockMs, setLeaseAlarm } from '../../host/index.ts'
 import type { MappingStatus } from './api.ts'
 
 /**

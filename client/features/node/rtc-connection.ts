@@ -11,7 +11,7 @@ import {
   UNSENT_BYTES_MAX,
 } from '../../../protocol/features/node/limits.ts'
 import { PREDICTED_PORTS } from '../../../protocol/features/node/port-prediction.ts'
-import { DATA_CHANNELS } from '../../host/internals.ts'
+import { DATA_CHANNELS } from '../../host/index.ts'
 import { ipFamily, mayDial } from './local-addresses.ts'
 
 export type RtcLibrary = typeof PeerConnection

@@ -10,8 +10,15 @@
 // A `CachedHandle` outlives its handle if that is opened again, for example after a refusal.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type Handle, logToConsole, oncePer, type Waypost } from '../../host/index.ts'
-import { getOpenHandle, isOnDevice, reportedErrors } from '../../host/internals.ts'
+import {
+  getOpenHandle,
+  type Handle,
+  isOnDevice,
+  logToConsole,
+  oncePer,
+  reportedErrors,
+  type Waypost,
+} from '../../host/index.ts'
 import { watchState } from './values.ts'
 
 const RESERVATION_MS = 5_000

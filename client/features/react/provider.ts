@@ -14,8 +14,13 @@ import {
 } from 'react'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { oncePer } from '../../host/index.ts'
-import { ClientHandle, delayClientUntil, isOnDevice, openTabChannel } from '../../host/internals.ts'
+import {
+  ClientHandle,
+  delayClientUntil,
+  isOnDevice,
+  oncePer,
+  openTabChannel,
+} from '../../host/index.ts'
 import { type ClientOptions, createClient, type Status, type Waypost } from '../../index.ts'
 import { type CachedHandle, type HandleRequest, isInUse, retryClosed } from './cached-handle.ts'
 import { useCachedHandle } from './use-handle.ts'

@@ -1,9 +1,10 @@
 // The hooks for shared documents.
 
 import { useContext } from 'react'
+import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { type DeclaredPresence, loadCode, type Room } from '../../host/index.ts'
+import { loadCode, type Room } from '../../host/index.ts'
 import type {
   DocumentOptions,
   ListedDocument,

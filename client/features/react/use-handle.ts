@@ -4,8 +4,7 @@
 // features that it needs, also from a bundler that keeps all exports of a 'use client' module.
 
 import * as React from 'react'
-import { logToConsole, whenReady } from '../../host/index.ts'
-import { isOnDevice, keepTrying } from '../../host/internals.ts'
+import { isOnDevice, keepTrying, logToConsole, whenReady } from '../../host/index.ts'
 import {
   type CachedHandle,
   type HandleRequest,

@@ -1,8 +1,7 @@
 // Keeps a list, such as the user's documents or devices, up to date while a component is mounted.
 
 import { useCallback, useEffect, useState } from 'react'
-import type { Waypost } from '../../host/index.ts'
-import { keepTrying } from '../../host/internals.ts'
+import { keepTrying, type Waypost } from '../../host/index.ts'
 import { useClient } from './provider.ts'
 import { waitUntilReady } from './use-handle.ts'
 import type { HookError } from './values.ts'

@@ -8,9 +8,8 @@ import type {
   DeclaredReply,
   Fields,
   NameArgument,
-  RoomArguments,
-} from '../../host/index.ts'
-import { isOnDevice } from '../../host/internals.ts'
+} from '../../../protocol/core/base/declarations.ts'
+import { isOnDevice, type RoomArguments } from '../../host/index.ts'
 import type {
   Channel,
   ChannelOptions,

@@ -4,7 +4,7 @@
 
 import { useEffect, useMemo, useRef, useSyncExternalStore } from 'react'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { getOpenHandle } from '../../host/internals.ts'
+import { getOpenHandle } from '../../host/index.ts'
 import type { On } from '../../index.ts'
 
 /**

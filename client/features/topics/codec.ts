@@ -28,8 +28,13 @@ import {
   splitMessage,
   type TopicMessage,
 } from '../../../protocol/features/topics/message.ts'
-import type { Contact, FeatureHost, Schema } from '../../host/index.ts'
-import { compress, decompress } from '../../host/internals.ts'
+import {
+  type Contact,
+  compress,
+  decompress,
+  type FeatureHost,
+  type Schema,
+} from '../../host/index.ts'
 
 /** A certificate is replaced this long before it expires. */
 const RENEWAL_MARGIN_MS = 60_000

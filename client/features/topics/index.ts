@@ -9,12 +9,14 @@ import { GOSSIP_DEFAULTS } from '../../../protocol/features/topics/gossip/limits
 import {
   checkOptions,
   getFeatureHost,
+  getOpenHandle,
+  isServer,
   OpenHandle,
   type Resource,
+  requireSubtle,
   shareResource,
   type Waypost,
 } from '../../host/index.ts'
-import { getOpenHandle, isServer, requireSubtle } from '../../host/internals.ts'
 import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 

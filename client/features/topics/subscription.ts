@@ -23,13 +23,14 @@ import { TOPIC_SWEEPERS } from '../../../protocol/features/topics/limits.ts'
 import { messageTimeMs } from '../../../protocol/features/topics/message.ts'
 import {
   type FeatureHost,
+  getEdges,
+  getExtensions,
   MachineRunner,
   nowMs,
   type OpenHandle,
   oncePer,
   type Resource,
 } from '../../host/index.ts'
-import { getEdges, getExtensions } from '../../host/internals.ts'
 import type { TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'

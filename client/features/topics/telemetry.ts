@@ -2,8 +2,7 @@
 // neighbours, and a tracing span for each sampled message.
 
 import { readTraceId, type TopicMessage } from '../../../protocol/features/topics/message.ts'
-import { type Endpoint, type FeatureHost, oncePer } from '../../host/index.ts'
-import { extendCore, getLinks } from '../../host/internals.ts'
+import { type Endpoint, extendCore, type FeatureHost, getLinks, oncePer } from '../../host/index.ts'
 
 /** Returns the current neighbours in one topic. */
 type GetNeighbours = () => readonly Endpoint[]

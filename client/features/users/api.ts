@@ -8,17 +8,15 @@ import { newestRecord } from '../../../protocol/features/users/pins.ts'
 import { safetyNumber } from '../../../protocol/features/users/safety-number.ts'
 import {
   type ClientOptions,
+  getAccount,
+  getClientHandle,
   getFeatureHost,
+  getOpenHandle,
   type PeerId,
+  signOutWithoutClient,
   type Waypost,
   whenReady,
 } from '../../host/index.ts'
-import {
-  getAccount,
-  getClientHandle,
-  getOpenHandle,
-  signOutWithoutClient,
-} from '../../host/internals.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'
 import { requestDirectory } from './requests.ts'
 

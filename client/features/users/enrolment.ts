@@ -14,8 +14,16 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { EnrolRequest, UserEntry } from '../../../protocol/features/users/directory.ts'
-import { checkOptions, type EdgeAccess, type FeatureHost, oncePer } from '../../host/index.ts'
-import { DEVICE_REMOVED_KEY, getAccount, getEdges, hasFeature } from '../../host/internals.ts'
+import {
+  checkOptions,
+  DEVICE_REMOVED_KEY,
+  type EdgeAccess,
+  type FeatureHost,
+  getAccount,
+  getEdges,
+  hasFeature,
+  oncePer,
+} from '../../host/index.ts'
 import { requestDirectory } from './requests.ts'
 import { encodeOwnKeyRecord } from './sealing-key.ts'
 import type { Users } from './users.ts'

@@ -1,7 +1,12 @@
 // The users feature as other features see it. api.ts has the functions for applications.
 
-import { type FeatureHost, getFeatureHost, oncePer, type Waypost } from '../../host/index.ts'
-import type { OpenIdentity } from '../../host/internals.ts'
+import {
+  type FeatureHost,
+  getFeatureHost,
+  type OpenIdentity,
+  oncePer,
+  type Waypost,
+} from '../../host/index.ts'
 import { Users } from './users.ts'
 
 export type { Pins } from './pins.ts'

@@ -13,8 +13,15 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../../protocol/features/users/directory.ts'
 import { hasPendingKey, type Pin, PinTable } from '../../../protocol/features/users/pins.ts'
-import { type FeatureHost, Listeners, type To, withLock } from '../../host/index.ts'
-import { getAccount, openTabChannel, parseRecipient } from '../../host/internals.ts'
+import {
+  type FeatureHost,
+  getAccount,
+  Listeners,
+  openTabChannel,
+  parseRecipient,
+  type To,
+  withLock,
+} from '../../host/index.ts'
 
 const FOLDER = 'pins/'
 

@@ -13,13 +13,15 @@ import {
   checkOptions,
   type EdgeAccess,
   type FeatureHost,
+  getAccount,
   getFeatureHost,
+  getReplacement,
   type IdentitySecret,
+  type OpenIdentity,
   type PeerId,
   type Waypost,
   whenReady,
 } from '../../host/index.ts'
-import { getAccount, getReplacement, type OpenIdentity } from '../../host/internals.ts'
 import { type DocumentMover, getUsers, requestDirectory } from './index.ts'
 
 /** The edge keeps this for the user's other devices, which then wait for the moved documents. */

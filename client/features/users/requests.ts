@@ -7,8 +7,9 @@ import {
   parseEdgeError,
   parseJsonBody,
   type RouteErrors,
+  responseError,
 } from '../../../protocol/core/edge/error-response.ts'
-import { type EdgeAccess, type EdgeRequest, responseError } from '../../host/index.ts'
+import type { EdgeAccess, EdgeRequest } from '../../host/index.ts'
 
 /** The application's error for each of the edge's error codes. */
 const REFUSALS: RouteErrors = {

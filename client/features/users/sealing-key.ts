@@ -22,9 +22,10 @@ import {
   type EdgeAccess,
   type FeatureHost,
   getFeatureHost,
+  getReplacement,
+  type Identity,
   type Waypost,
 } from '../../host/index.ts'
-import { getReplacement, type Identity } from '../../host/internals.ts'
 import { requestDirectory } from './requests.ts'
 
 /** What an identity publishes: its signing key, its sealing key, and its signature over that. */

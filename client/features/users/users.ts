@@ -15,8 +15,16 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../../protocol/features/users/directory.ts'
 import { hasPendingKey, type Pin } from '../../../protocol/features/users/pins.ts'
-import { type FeatureHost, Listeners, type To, withLock } from '../../host/index.ts'
-import { extendCore, getAccount, getEdges, leaseClockMs } from '../../host/internals.ts'
+import {
+  extendCore,
+  type FeatureHost,
+  getAccount,
+  getEdges,
+  Listeners,
+  leaseClockMs,
+  type To,
+  withLock,
+} from '../../host/index.ts'
 import { Enroller, mustCloseClient } from './enrolment.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { requestDirectory } from './requests.ts'

@@ -31,8 +31,7 @@ import {
   MAIL_PEERS_MAX,
 } from '../../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../../protocol/mail/mailbox/devices.ts'
-import { type Storage, wallClockMs } from '../../host/index.ts'
-import { WriteBuffer } from '../../host/internals.ts'
+import { type Storage, WriteBuffer, wallClockMs } from '../../host/index.ts'
 import { type DeviceAddress, deviceAddress, splitAddress } from '../context.ts'
 import {
   ACCESS_KEY,

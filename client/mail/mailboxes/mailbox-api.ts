@@ -11,6 +11,8 @@ import { hasErrorCode, type WaypostError } from '../../../protocol/core/base/err
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
+import { parseEdgeError } from '../../../protocol/core/edge/error-response.ts'
+import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { isDenial } from '../../../protocol/core/wire/frame-registry.ts'
@@ -43,9 +45,8 @@ import {
   type EdgeRequest,
   type FeatureHost,
   nowMs,
-  refusalError,
+  solveChallenge,
 } from '../../host/index.ts'
-import { parseEdgeError, solveChallenge } from '../../host/internals.ts'
 import { type DeviceAddress, splitAddress } from '../context.ts'
 
 /** The largest ordinary response, a device's public keys, is 11 KiB. */

@@ -37,11 +37,14 @@ import {
   type EdgeAccess,
   type FeatureHost,
   type FeatureSocket,
+  getEdges,
+  leaseClockMs,
   MachineRunner,
   nowMs,
   setAlarm,
+  setLeaseAlarm,
+  watchNetwork,
 } from '../../host/index.ts'
-import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../../host/internals.ts'
 import { PrekeyPublisher } from '../keys/prekeys.ts'
 import type { MailState } from '../keys/state.ts'
 import { restoreSubscription } from '../push-subscription.ts'

@@ -8,7 +8,7 @@ import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.t
 import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { OWN_COPY } from '../../../protocol/mail/envelope-content.ts'
-import type { Handling } from '../../host/internals.ts'
+import type { Handling } from '../../host/index.ts'
 import type { TabContext } from '../context.ts'
 import type { ReceivedMail } from '../tabs/channel.ts'
 

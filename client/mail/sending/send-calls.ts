@@ -17,14 +17,18 @@ import {
   type RoutingInput,
   RoutingMachine,
 } from '../../../protocol/mail/routing.ts'
-import { type Endpoint, MachineRunner, nowMs, type Via, within } from '../../host/index.ts'
 import {
+  type Endpoint,
   getAccount,
+  MachineRunner,
+  nowMs,
   parseRecipient,
   type RoutedMessage,
   type RouterPort,
   sendAbortedError,
-} from '../../host/internals.ts'
+  type Via,
+  within,
+} from '../../host/index.ts'
 import { isTemporaryLookupError, OrderedTasks, type TabContext } from '../context.ts'
 import type { OutgoingMail, UnaddressedMail } from '../tabs/channel.ts'
 import { createOwnCopy } from './outbox.ts'

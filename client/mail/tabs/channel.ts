@@ -6,8 +6,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Failure, NewMessage } from '../../../protocol/mail/outbox/types.ts'
 import type { ChannelReceipt } from '../../../protocol/mail/routing.ts'
 import type { DeviceReplacement } from '../../features/users/index.ts'
-import { type FeatureHost, loadCode, type Via } from '../../host/index.ts'
-import { openTabChannel } from '../../host/internals.ts'
+import { type FeatureHost, loadCode, openTabChannel, type Via } from '../../host/index.ts'
 
 export interface OutgoingMail extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
   readonly data: Uint8Array

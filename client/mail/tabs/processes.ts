@@ -9,8 +9,14 @@
 
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { type Alarm, nowMs, type Storage, setAlarm, storageBelow } from '../../host/index.ts'
-import type { Processes } from '../../host/internals.ts'
+import {
+  type Alarm,
+  nowMs,
+  type Processes,
+  type Storage,
+  setAlarm,
+  storageBelow,
+} from '../../host/index.ts'
 import type { Changes } from '../storage.ts'
 import type { TabMessage } from './channel.ts'
 

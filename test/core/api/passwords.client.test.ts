@@ -3,7 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
-import { getLinks } from '../../../client/host/internals.ts'
+import { getLinks } from '../../../client/host/index.ts'
 import { meet } from '../../../client/host/meet.ts'
 import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { RoomConnection } from '../../../client/rooms/room-connection.ts'

@@ -9,7 +9,7 @@ import {
   openAgreement,
 } from '../../../client/experimental/agreement/index.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
-import { getLinks } from '../../../client/host/internals.ts'
+import { getLinks } from '../../../client/host/index.ts'
 import { CHECKPOINT_PAGE_DECISIONS } from '../../../protocol/experimental/agreement/limits.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import type { Report } from '../../support/clients/report.ts'

@@ -20,7 +20,7 @@ import {
 } from '../../../client/experimental/peer-exchange/referred-edges.ts'
 import { createEdgeAccess } from '../../../client/host/edge-access.ts'
 import { recommendEdges } from '../../../client/host/edge-directory.ts'
-import { getEdges } from '../../../client/host/internals.ts'
+import { getEdges } from '../../../client/host/index.ts'
 import { REFERRED_EDGE_RETENTION_MS } from '../../../protocol/core/failover/limits.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { signRecord } from '../../../protocol/dht/crypto/record-signature.ts'

@@ -1,7 +1,7 @@
 // The chunks and references of attachments, under attack from the edge and from other users.
 
 import { describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/host/internals.ts'
+import { openSuite } from '../../../client/host/index.ts'
 import {
   ChunkCipher,
   END_OF_CHAIN,

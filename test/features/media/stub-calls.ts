@@ -2,8 +2,12 @@
 
 import { vi } from 'vitest'
 import { Calls } from '../../../client/features/media/calls.ts'
-import type { Endpoint, RoomAccess } from '../../../client/host/index.ts'
-import { getConnectivity, getRooms } from '../../../client/host/internals.ts'
+import {
+  type Endpoint,
+  getConnectivity,
+  getRooms,
+  type RoomAccess,
+} from '../../../client/host/index.ts'
 import { stubHost } from '../../support/clients/stub-host.ts'
 
 /** The client is called Ada, and shares one room with `members`. */

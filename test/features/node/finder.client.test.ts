@@ -16,7 +16,7 @@ import { Introductions } from '../../../client/features/node/introductions.ts'
 import { Mdns } from '../../../client/features/node/mdns.ts'
 import { dhtSource } from '../../../client/features/node/sources.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
-import { getLinks } from '../../../client/host/internals.ts'
+import { getLinks } from '../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import {
   type FindPeersOptions,

@@ -5,7 +5,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { PeerLink } from '../../../client/core/link/peer-link.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
-import { WriteBuffer } from '../../../client/host/internals.ts'
+import { WriteBuffer } from '../../../client/host/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

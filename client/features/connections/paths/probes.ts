@@ -11,14 +11,15 @@ import {
   attemptKind,
   type Profile,
 } from '../../../../protocol/features/connections/paths/profile.ts'
-import { type FeatureHost, nowMs } from '../../../host/index.ts'
 import {
+  type FeatureHost,
   gather,
   type IceServers,
   type NegotiationObserver,
+  nowMs,
   type ObservedNegotiation,
   timeTurnServer,
-} from '../../../host/internals.ts'
+} from '../../../host/index.ts'
 import { ProfileExchange } from './profile-exchange.ts'
 
 export class Probes {

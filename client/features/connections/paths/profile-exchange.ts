@@ -20,7 +20,7 @@ import {
   serversToTime,
   skipReason,
 } from '../../../../protocol/features/connections/paths/profile.ts'
-import type { NegotiationObserver, ObservedNegotiation } from '../../../host/internals.ts'
+import type { NegotiationObserver, ObservedNegotiation } from '../../../host/index.ts'
 import type { LocalNetwork, Probes } from './probes.ts'
 
 type AttemptOutcome = 'opened' | 'unreachable'

@@ -15,8 +15,7 @@ import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/err
 import { orAborted, SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
 import { problemError } from '../../../../protocol/features/documents/problems.ts'
-import { getFeatureHost } from '../../../host/index.ts'
-import { withTabLock } from '../../../host/internals.ts'
+import { getFeatureHost, withTabLock } from '../../../host/index.ts'
 import {
   type Attachment,
   type AttachmentCallOptions,

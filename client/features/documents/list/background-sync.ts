@@ -17,12 +17,12 @@ import {
   planRound,
   type RoundOutcome,
 } from '../../../../protocol/features/documents/background-sync.ts'
-import { wallClockMs } from '../../../host/index.ts'
 import {
   leaseClockMs as clockIncludingSleepMs,
   getEdges,
+  wallClockMs,
   withTabLock,
-} from '../../../host/internals.ts'
+} from '../../../host/index.ts'
 import { type DocumentAccess, deriveMemberAccess, findRoomAccess } from '../access.ts'
 import { parseId } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'

@@ -26,8 +26,7 @@ import {
   shareKey,
 } from '../../../../protocol/features/documents/shares.ts'
 import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
-import { loadCode, wallClockMs } from '../../../host/index.ts'
-import { getReplacement } from '../../../host/internals.ts'
+import { getReplacement, loadCode, wallClockMs } from '../../../host/index.ts'
 import { deriveSealingKeyPair, requestDirectory } from '../../users/index.ts'
 import { derivePrivateAccess } from '../access.ts'
 import type { OpenDocuments } from '../open-documents.ts'

@@ -12,11 +12,11 @@ import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer
 import {
   type CallOptions,
   checkOptions,
+  getEdges,
   type Waypost,
   wallClockMs,
   within,
 } from '../../../host/index.ts'
-import { getEdges } from '../../../host/internals.ts'
 import { type DocumentAccess, findAccess } from '../access.ts'
 import type { ListedDocument, ListListener, ListOptions } from '../api.ts'
 import { formatUrl, parseId, parseTarget, parseUrl } from '../document-url.ts'

@@ -10,8 +10,7 @@ import {
   CATALOGUE_SALT,
   documentId,
 } from '../../../../protocol/features/documents/crypto/document-id.ts'
-import type { FeatureHost } from '../../../host/index.ts'
-import { getReplacement, type Identity } from '../../../host/internals.ts'
+import { type FeatureHost, getReplacement, type Identity } from '../../../host/index.ts'
 import { getUsers } from '../../users/index.ts'
 import { type DocumentAccess, deriveMemberAccess, deriveMemberKeys } from '../access.ts'
 import { parseId } from '../document-url.ts'

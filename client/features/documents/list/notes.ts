@@ -9,8 +9,7 @@
 import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
-import type { FeatureHost } from '../../../host/index.ts'
-import type { Changes } from '../../../host/internals.ts'
+import type { Changes, FeatureHost } from '../../../host/index.ts'
 import type { DocumentAccess } from '../access.ts'
 import { FOLDERS } from '../storage/keys.ts'
 

@@ -7,8 +7,7 @@
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { DocumentProblem } from '../../../../protocol/features/documents/problems.ts'
-import { type Waypost, wallClockMs, within } from '../../../host/index.ts'
-import type { OpenIdentity } from '../../../host/internals.ts'
+import { type OpenIdentity, type Waypost, wallClockMs, within } from '../../../host/index.ts'
 import type { PreparedMove } from '../../users/index.ts'
 import { deriveMemberKeys } from '../access.ts'
 import { formatUrl, parseId } from '../document-url.ts'

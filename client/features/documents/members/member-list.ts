@@ -11,8 +11,13 @@ import { memberKeys } from '../../../../protocol/features/documents/crypto/membe
 import { type LogEntry, ROLES } from '../../../../protocol/features/documents/entry.ts'
 import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
 import type { UserRecord } from '../../../../protocol/features/users/directory.ts'
-import { type CallOptions, checkChoice, loadCode, type Resource } from '../../../host/index.ts'
-import { getExtensions } from '../../../host/internals.ts'
+import {
+  type CallOptions,
+  checkChoice,
+  getExtensions,
+  loadCode,
+  type Resource,
+} from '../../../host/index.ts'
 import type { DocumentMember, DocumentMembers, PrivateDocumentEvents, Role } from '../api.ts'
 import { formatUrl, parseUrl } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'

@@ -6,8 +6,9 @@
 // way.
 
 import { Awareness } from 'y-protocols/awareness'
+import type { Fields } from '../../../../protocol/core/base/declarations.ts'
 import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
-import { type Fields, oncePer, type Peer } from '../../../host/index.ts'
+import { oncePer, type Peer } from '../../../host/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { getApplicationDocument } from '../handles.ts'
 import { type DocumentPresence, toPeerKey } from './presence.ts'

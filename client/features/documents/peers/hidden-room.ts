@@ -7,8 +7,14 @@
 
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
-import { type Endpoint, type FeatureHost, meet, nowMs, setAlarm } from '../../../host/index.ts'
-import { getLinks } from '../../../host/internals.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  getLinks,
+  meet,
+  nowMs,
+  setAlarm,
+} from '../../../host/index.ts'
 import { openHolder } from '../../connections/index.ts'
 import type { Replica } from '../replica.ts'
 

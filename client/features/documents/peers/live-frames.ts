@@ -23,8 +23,13 @@ import {
   TIMED_PRESENCE,
 } from '../../../../protocol/features/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
-import { type Alarm, nowMs, oncePerMicrotask, setAlarm } from '../../../host/index.ts'
-import { getExtensions } from '../../../host/internals.ts'
+import {
+  type Alarm,
+  getExtensions,
+  nowMs,
+  oncePerMicrotask,
+  setAlarm,
+} from '../../../host/index.ts'
 import { reportUncaught } from '../local-document.ts'
 import type { Replica } from '../replica.ts'
 import { mergeOldest } from '../storage/stored-copy.ts'

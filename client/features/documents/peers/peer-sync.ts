@@ -34,20 +34,18 @@ import {
 } from '../../../../protocol/features/documents/entry.ts'
 import {
   type Endpoint,
-  type FeatureHost,
-  loadCode,
-  oncePer,
-  wallClockMs,
-} from '../../../host/index.ts'
-import {
   extendCore,
+  type FeatureHost,
   getConnectivity,
   getExtensions,
   getLinks,
   getRooms,
+  loadCode,
+  oncePer,
   openTabChannel,
   toContact,
-} from '../../../host/internals.ts'
+  wallClockMs,
+} from '../../../host/index.ts'
 import type { Role } from '../api.ts'
 import type { Replica } from '../replica.ts'
 import { decodeStateVector, EMPTY_UPDATE, encodeStateAsUpdate, encodeStateVector } from '../yjs.ts'

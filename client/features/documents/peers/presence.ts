@@ -11,6 +11,7 @@
 
 import { isServerUser } from '../../../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
+import type { DeclaredPresence } from '../../../../protocol/core/base/declarations.ts'
 import { equalBytes, WireError } from '../../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { decode } from '../../../../protocol/core/base/formats/codec.ts'
@@ -22,13 +23,12 @@ import {
 } from '../../../../protocol/features/documents/limits.ts'
 import {
   type Contact,
-  type DeclaredPresence,
   Listeners,
+  mergePresence,
   type PresenceEvents,
   type RoomPeer,
   type RoomSelf,
 } from '../../../host/index.ts'
-import { mergePresence } from '../../../host/internals.ts'
 
 export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 

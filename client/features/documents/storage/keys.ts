@@ -9,10 +9,10 @@ import { passwordSeed } from '../../../../protocol/features/documents/crypto/pas
 import {
   oncePer,
   QUEUED_FILES_FOLDER,
+  requireSubtle,
   UNSENT_EDITS_FOLDER,
   type Waypost,
 } from '../../../host/index.ts'
-import { requireSubtle } from '../../../host/internals.ts'
 import type { DocumentTarget } from '../document-url.ts'
 
 /** Key prefixes that are followed by a document's id. */

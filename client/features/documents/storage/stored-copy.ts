@@ -20,8 +20,13 @@ import {
 import { LOG_START, type LogPosition } from '../../../../protocol/features/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../../../protocol/features/documents/limits.ts'
 import type { LogRow } from '../../../../protocol/features/documents/sync-types.ts'
-import { BOOKKEEPING_MARK, type Storage } from '../../../host/index.ts'
-import { type Changes, type StorageEntry, WriteBuffer } from '../../../host/internals.ts'
+import {
+  BOOKKEEPING_MARK,
+  type Changes,
+  type Storage,
+  type StorageEntry,
+  WriteBuffer,
+} from '../../../host/index.ts'
 import type { Role } from '../api.ts'
 import { findHarmfulUpdates, mergeInHalves } from '../yjs.ts'
 import { Coverage } from './coverage.ts'

@@ -3,7 +3,7 @@
 
 import { orAborted } from '../../../../protocol/core/base/promises.ts'
 import type { BackendStore } from '../../../../protocol/features/server/backend-host.ts'
-import type { Changes } from '../../../host/internals.ts'
+import type { Changes } from '../../../host/index.ts'
 import { type Fence, type Rows, wrapStorageErrors } from '../../../startup/hosted.ts'
 
 const PREFIX = 'device/'

@@ -14,8 +14,13 @@ import {
   readValue,
 } from '../../../../protocol/features/server/backend-host.ts'
 import type { Backlog } from '../../../../protocol/features/server/schedule.ts'
-import { getFeatureHost, nowMs, type ReadyRoom, type ReadyWaypost } from '../../../host/index.ts'
-import { openSuite } from '../../../host/internals.ts'
+import {
+  getFeatureHost,
+  nowMs,
+  openSuite,
+  type ReadyRoom,
+  type ReadyWaypost,
+} from '../../../host/index.ts'
 import { type MailStatus, openMail } from '../../../mail/index.ts'
 import { createHostedClient } from '../../../startup/hosted.ts'
 import { IdlePool } from './idle-pool.ts'

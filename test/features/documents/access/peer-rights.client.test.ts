@@ -12,7 +12,7 @@ import {
 import { LiveFrames } from '../../../../client/features/documents/peers/live-frames.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
-import { getConnectivity } from '../../../../client/host/internals.ts'
+import { getConnectivity } from '../../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { getClient } from '../../../../client/runtime/client.ts'
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
