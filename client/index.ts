@@ -69,7 +69,7 @@ export type {
 } from './core/api.ts'
 export { createClient } from './startup/create-client.ts'
 
-const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
+const loadIdentities = () => loadCode(() => import('./core/identity/identities.ts'))
 const openIdentities = async () => (await loadIdentities()).identitiesIn()
 
 /**

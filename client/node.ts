@@ -1,7 +1,7 @@
 // The entry point of `waypost/node`, which extends the client with direct links, file-based
 // identities, and peer discovery that does not need the edge.
 
-export { identitiesIn } from './core/identity/identity-manager.ts'
+export { identitiesIn } from './core/identity/identities.ts'
 export type {
   FindPeersOptions,
   MappingStatus,

@@ -9,7 +9,8 @@ import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import type { ClientOptions, IdentitySecret } from '../core/api.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { loadCode } from '../core/base/lazy-code.ts'
-import { identitiesIn, markOutdated } from '../core/identity/identity-manager.ts'
+import { identitiesIn } from '../core/identity/identities.ts'
+import { markOutdated } from '../core/identity/identity-manager.ts'
 import type { Storage } from '../core/identity/storage.ts'
 import {
   formatUser,

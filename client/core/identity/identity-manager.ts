@@ -36,9 +36,6 @@ import {
   withUnlocked,
 } from './stored-identity.ts'
 
-// A page downloads all code for persistent identities at once, by importing this file.
-export { identitiesIn } from './identities.ts'
-
 /** Opens the chosen identity, and creates it if its name is new. */
 export async function openPersistentIdentity(
   choice: IdentityChoice | Successor,

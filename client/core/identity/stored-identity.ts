@@ -19,12 +19,12 @@ import {
   wipeSecrets,
 } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import { checkOptions } from '../base/options.ts'
 import { requireSubtle } from '../base/platform.ts'
 import type { Database, Device, StoredIdentity } from './database/database.ts'
 import { encryptedStorage } from './database/encrypted-storage.ts'
 import { browserDevice } from './database/indexeddb.ts'
-import { nodeDevice } from './database/sqlite.ts'
 import { openSuite } from './open-suite.ts'
 import type { Storage } from './storage.ts'
 
@@ -193,6 +193,8 @@ export function notFoundError(device: Device, name: string): WaypostError {
   return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
 }
 
+const loadSqlite = () => loadCode(() => import('./database/sqlite.ts'))
+
 /** Chooses where identities are stored: in IndexedDB in a browser, and in files in Node. */
 export async function openDevice(
   directory: string | undefined,
@@ -208,7 +210,7 @@ export async function openDevice(
     throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
   }
 
-  const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
+  const device = isBrowser ? browserDevice : (await loadSqlite()).nodeDevice(subtle, directory)
   if (device === undefined) {
     throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
   }

@@ -4,7 +4,7 @@
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
 import { Listeners } from '../../../client/core/base/listeners.ts'
-import { identitiesIn } from '../../../client/core/identity/identity-manager.ts'
+import { identitiesIn } from '../../../client/core/identity/identities.ts'
 import { createClient } from '../../../client/index.ts'
 
 /** Bypasses the type checker, so that tests can pass invalid arguments. */

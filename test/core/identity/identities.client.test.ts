@@ -4,10 +4,8 @@
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import {
-  identitiesIn,
-  openPersistentIdentity,
-} from '../../../client/core/identity/identity-manager.ts'
+import { identitiesIn } from '../../../client/core/identity/identities.ts'
+import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'

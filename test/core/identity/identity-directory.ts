@@ -7,10 +7,8 @@ import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach } from 'vitest'
-import {
-  identitiesIn,
-  openPersistentIdentity,
-} from '../../../client/core/identity/identity-manager.ts'
+import { identitiesIn } from '../../../client/core/identity/identities.ts'
+import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../../scripts/paths.ts'

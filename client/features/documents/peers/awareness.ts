@@ -24,7 +24,9 @@ const FIRST_CLIENT_ID = 2 ** 32
 type EditorState = Fields
 type Change = 'added' | 'updated' | 'removed'
 
-const adapterFor = oncePer((document: SharedDocument) => new AwarenessAdapter(document))
+const adapterFor = /* @__PURE__ */ oncePer(
+  (document: SharedDocument) => new AwarenessAdapter(document),
+)
 
 /**
  * Returns the Yjs `Awareness` that an editor's binding needs for its cursors. It reaches everyone

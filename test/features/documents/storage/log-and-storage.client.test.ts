@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import { identitiesIn } from '../../../../client/core/identity/identity-manager.ts'
+import { identitiesIn } from '../../../../client/core/identity/identities.ts'
 import {
   listDocuments,
   openDocument,
