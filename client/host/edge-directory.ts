@@ -5,6 +5,7 @@ import { oncePer } from '../core/base/once-per.ts'
 import { mayUseDiscoveredEdges } from '../core/edge/discovered-edges.ts'
 import type { Edge } from '../core/edge/edge.ts'
 import type { EdgeEvents, Edges } from '../core/edge/edges.ts'
+import { obtainPass } from '../core/edge/pass-request.ts'
 import { getClient } from '../runtime/client.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { EdgeAccess, FeatureHost } from './feature-host.ts'
@@ -56,7 +57,7 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
       return edges.events.add(event, listener, options)
     },
     forgetRefusal: () => edges.forgetDenials(),
-    prefetchPass: () => void edges.current.pass().catch(() => {}),
+    prefetchPass: () => void obtainPass(edges.current).catch(() => {}),
     recommend: (urls) => recommendEdges(edges, urls),
   }
 })

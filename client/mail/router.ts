@@ -19,7 +19,6 @@ import {
   isOnDevice,
   type LinkedMessage,
   loadCode,
-  loadRequestCode,
   type MessageRouter,
   nowMs,
   parseRecipient,
@@ -56,7 +55,7 @@ export async function preload(waypost: Waypost): Promise<void> {
   await Promise.resolve()
   await handle.urgentWork
 
-  await Promise.allSettled([loadMail(), loadRequestCode()])
+  await loadMail().catch(() => {})
 }
 
 /**

@@ -82,7 +82,7 @@ export class RoomConnection {
       edges,
       path: roomPath(name),
       scope: name,
-      room: name,
+      getPass: (edge, signal) => edge.passForRoom(name, signal),
       dispatch: (input) => this.dispatch(input),
     })
 

@@ -5,7 +5,6 @@ import type { ClientOptions, DebugOptions, ReadyWaypost } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import { type LoadOptions, loadCode } from '../core/base/lazy-code.ts'
 import type { ClientParts, LocalParts } from '../core/client-parts.ts'
-import { loadRequestCode as loadHttpRequestCode } from '../core/edge/edge.ts'
 import { Edges } from '../core/edge/edges.ts'
 import { checkedIceServers } from '../core/webrtc/ice-servers.ts'
 import { getClient, WaypostClient } from '../runtime/client.ts'
@@ -101,11 +100,7 @@ export async function attachClient(
   return client
 }
 
-/**
- * Once a socket is open, starts the client's periodic reports to the edge. It also downloads the
- * code that the client needs to recover from an outage, because the site may be unreachable by
- * then.
- */
+/** Once a socket is open, starts the client's periodic reports to the edge. */
 function startBackgroundWork(client: WaypostClient): void {
   const { edges, failures } = client.parts
   const options = { retryWhile: () => !client.isClosed }
@@ -113,7 +108,6 @@ function startBackgroundWork(client: WaypostClient): void {
   const stopWaiting = edges.events.add('online', () => {
     stopWaiting()
 
-    loadHttpRequestCode(options).catch(failures.reporter('preparing for outages'))
     setDeadline({ timeoutMs: REPORTS_DELAY_MS, signal: edges.client.closed }, (reason) => {
       if (reason === 'timeout') {
         loadReports(options)

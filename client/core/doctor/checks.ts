@@ -21,6 +21,7 @@ import {
 import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { openParts } from '../client-parts.ts'
 import { Edges } from '../edge/edges.ts'
+import { obtainPass } from '../edge/pass-request.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Check, Examination, Findings, Platform } from './examination.ts'
 import { type Finding, outcomes } from './finding.ts'
@@ -170,7 +171,7 @@ async function checkPass(examination: Examination): Promise<Finding> {
 
   const startedAtMs = performance.now()
   try {
-    examination.pass = await examination.edge.pass()
+    examination.pass = await obtainPass(examination.edge)
   } catch (error) {
     const { code, message } = error as Error & { readonly code?: string }
     if (code === 'quota') {

@@ -45,11 +45,8 @@ interface EdgeSocketOptions {
   readonly path: string
   /** The room, topic or document that the token must cover, if any. */
   readonly scope: string | undefined
-  /**
-   * Set if the socket joins a room or a topic. These routes can issue a pass themselves, which
-   * saves a new client an HTTP request. For any other route, we must have a pass before we connect.
-   */
-  readonly room: string | undefined
+  /** Resolves to a pass, or to whatever else the route accepts in its place. */
+  readonly getPass: (edge: Edge, signal: AbortSignal) => Promise<string>
   /** Pins the socket to this edge. By default, each attempt goes to the edge in use. */
   readonly edge?: Edge | undefined
   /** The route's own credentials, which each renewal of the socket's lease must present again. */
@@ -141,7 +138,7 @@ export class EdgeSocket {
 
   /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
   async #obtainCredentials(): Promise<void> {
-    const { edges, edge = edges.current, scope, room, dispatch } = this.#options
+    const { edges, edge = edges.current, scope, getPass, dispatch } = this.#options
     this.edge = edge
     this.#phase = 'admitting'
 
@@ -161,13 +158,18 @@ export class EdgeSocket {
         throw earlierDenial
       }
 
-      const credentials = await edge.credentials({ room, signal }, scope, this)
+      // `refresh` returns the token with the separating dot already in front.
+      const [pass, dotAndToken = ''] = await Promise.all([
+        getPass(edge, signal),
+        edge.client.tokens?.refresh(scope, this),
+      ])
+
       if (!signal.aborted) {
         this.#credentialsRequest = undefined
         this.#attemptError = undefined
 
         // The machine calls the credentials a pass, even if they include a token.
-        dispatch({ kind: 'pass', pass: credentials, renewAtMs: edge.renewAtMs })
+        dispatch({ kind: 'pass', pass: pass + dotAndToken, renewAtMs: edge.renewAtMs })
       }
     } catch (error) {
       if (!signal.aborted) {

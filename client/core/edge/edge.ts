@@ -20,25 +20,18 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { nowMs } from '../base/clock.ts'
-import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import type { HeldPass } from '../identity/pass-store.ts'
 import type { EdgeClient } from './edge-client.ts'
+import { type EdgeInfo, readEdgeInfo } from './edge-info.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
-import type { EdgeInfo } from './requests.ts'
 import type { TunnelSocket, TunnelTransport } from './tunnel.ts'
 
 const INFO_TIMEOUT_MS = 10_000
 
-/** Downloads the code for HTTP requests to an edge, which a first join does not need. */
-export const loadRequestCode = (options?: LoadOptions) =>
-  loadCode(() => import('./requests.ts'), options)
-
 interface PassOptions {
   readonly signal?: AbortSignal | undefined
-  /**
-   * The room whose socket the pass will open. A room also accepts a signed request in place of a
-   * pass, which saves a new client a round trip.
-   */
+  /** The room whose socket the pass will open. */
   readonly room?: string | undefined
 }
 
@@ -149,14 +142,10 @@ export class Edge {
     // attempts use. It is valid only for the connection id that we name here.
     url.searchParams.set('tab', identity.connectionId)
 
-    // We send the request before we load the code that reads the response, which saves the first
-    // direct connection a round trip. That code reports a failed request.
     const send = this.client.fetch ?? fetch
     const response = send(url, { signal: closed ? AbortSignal.any([timeout, closed]) : timeout })
-    response.catch(() => {})
 
     try {
-      const { readEdgeInfo } = await loadRequestCode()
       this.info = await readEdgeInfo(this, response)
       this.infoError = undefined
       return this.info
@@ -168,15 +157,8 @@ export class Edge {
 
   // ---- credentials ------------------------------------------------------------------------------
 
-  /**
-   * Resolves to the first of these that applies:
-   * 1. The pass that we hold, if it is still usable.
-   * 2. If `room` is given, a signed request, which the room accepts in place of a pass.
-   * 3. A new pass, which we request over HTTP.
-   *
-   * Rejects with `edge-unreachable` or `not-allowed`, and when the signal aborts.
-   */
-  async pass({ room, signal }: PassOptions = {}): Promise<string> {
+  /** Resolves to the pass that we hold, if it is still usable. Rejects after a fatal error. */
+  async findPass(): Promise<string | undefined> {
     // `get` never rejects, because it treats a failed read as a missing pass.
     this.#restoring ??= this.client.passes?.get(this.#storageKey).then((stored) => {
       if (stored !== undefined) {
@@ -189,40 +171,16 @@ export class Edge {
       throw this.#fatalError
     }
 
-    const held = this.#usablePass
-    if (held !== undefined) {
-      return held
-    }
-
-    if (room !== undefined) {
-      return toBase64url(await this.signRequest({ room, signal }))
-    }
-
-    // Another caller's request may succeed while we wait for the code.
-    const { requestPass } = await loadRequestCode()
-    return this.#usablePass ?? requestPass(this, signal)
-  }
-
-  get #usablePass(): string | undefined {
     const held = this.#heldPass
     return held !== undefined && Date.now() < held.untilMs ? held.pass : undefined
   }
 
   /**
-   * Resolves to the credentials for a socket: the result of `pass`, and a token if the client has
-   * any.
-   *
-   * @param tokenScope The room or document that the token must cover.
-   * @param socketKey Any object that stays the same across one socket's attempts. It lets `tokens`
-   * recognize a first attempt, for which a recent token may do.
+   * A room accepts a signed request in place of a pass, which saves a new client a round trip.
+   * Other routes need `obtainPass` (pass-request.ts), whose code a chat does not load.
    */
-  async credentials(options: PassOptions, tokenScope: string | undefined, socketKey: object) {
-    // `refresh` returns the token with the separating dot already in front.
-    const [pass, dotAndToken = ''] = await Promise.all([
-      this.pass(options),
-      this.client.tokens?.refresh(tokenScope, socketKey),
-    ])
-    return pass + dotAndToken
+  async passForRoom(room: string, signal?: AbortSignal): Promise<string> {
+    return (await this.findPass()) ?? toBase64url(await this.signRequest({ room, signal }))
   }
 
   /**
@@ -279,7 +237,7 @@ export class Edge {
     }
   }
 
-  /** Records that this server cannot serve the client. For a while, `pass` then rejects. */
+  /** Records that this server cannot serve the client. For a while, `findPass` then rejects. */
   setFatalError(error: WaypostError): void {
     this.#fatalError = error
     this.#fatalUntilMs = nowMs() + FATAL_ERROR_LIFETIME_MS

@@ -2,15 +2,16 @@
 // there is only one.
 //
 // Every socket reports to `addSocket` when it is accepted, and to `recordOutcome` when it fails.
-// This class then finds out the cause (requests.ts) and informs failover, which may switch to
+// This class then finds out the cause (edge-info.ts) and informs failover, which may switch to
 // another edge with `moveTo`. The rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sharePending } from '../../../protocol/core/base/promises.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/status-report.ts'
-import { Edge, loadRequestCode } from './edge.ts'
+import { Edge } from './edge.ts'
 import type { EdgeClient } from './edge-client.ts'
+import { diagnose } from './edge-info.ts'
 import type { FailedOutcome, SocketOutcome } from './socket-error.ts'
 
 export interface EdgeEvents {
@@ -145,7 +146,8 @@ export class Edges {
     // A socket that had been accepted needs no diagnosis, because it has shown that this is an
     // edge, and that sockets get through.
     if (outcome === 'refused' || outcome === 'unanswered') {
-      void sharePending(this.#diagnoses, edge, () => this.#diagnose(edge, outcome))
+      const onFailure = this.client.failures.reporter('diagnosing a socket')
+      void sharePending(this.#diagnoses, edge, () => diagnose(edge, outcome).catch(onFailure))
     }
 
     if (this.failover !== undefined) {
@@ -167,14 +169,5 @@ export class Edges {
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
     this.client.tokens?.close()
     this.failover?.close()
-  }
-
-  /**
-   * Downloads the code of the diagnosis, and runs it. If that fails, the next socket tries again.
-   */
-  #diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): Promise<void> {
-    return loadRequestCode()
-      .then(({ diagnose }) => diagnose(edge, outcome))
-      .catch(this.client.failures.reporter('diagnosing a socket'))
   }
 }

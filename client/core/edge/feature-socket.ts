@@ -26,6 +26,7 @@ import { watchNetwork } from '../base/platform.ts'
 import type { Edge } from './edge.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
+import { obtainPass } from './pass-request.ts'
 import { errorForEndReason } from './socket-error.ts'
 
 export interface FeatureSocketOptions {
@@ -105,7 +106,7 @@ export class FeatureSocket {
       edge,
       path,
       scope: room ?? scope,
-      room,
+      getPass: room === undefined ? obtainPass : (edge, signal) => edge.passForRoom(room, signal),
       leaseHeaders,
       dispatch,
     })

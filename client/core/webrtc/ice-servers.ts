@@ -21,11 +21,13 @@ import {
   TURN_RETRY_MS,
 } from '../../../protocol/core/edge/turn.ts'
 import { leaseClockMs } from '../base/clock.ts'
+import { loadCode, withDownloadTimeout } from '../base/lazy-code.ts'
 import type { TurnStatus } from '../base/status-report.ts'
-import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_REQUEST_TIMEOUT_MS = 10_000
+
+const loadEdgeFetch = () => loadCode(() => import('../edge/edge-fetch.ts'))
 
 interface IceSource {
   readonly edges: Edges
@@ -146,6 +148,18 @@ export class IceServers {
     return withDeadline(getReady(), TURN_AWAITED_MS, () => {})
   }
 
+  /**
+   * Gets the edge's STUN servers ahead of time, and the code for its TURN credentials, because the
+   * site may be unreachable by the time that a peer appears.
+   */
+  async prepare(): Promise<void> {
+    await this.requestEdgeInfo()
+
+    if (this.#hasEdgeTurn) {
+      loadEdgeFetch().catch(this.edges.client.failures.reporter('preparing for TURN'))
+    }
+  }
+
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
     const edge = this.edges.current
@@ -170,6 +184,7 @@ export class IceServers {
     let waitMs = TURN_RETRY_MS
 
     try {
+      const { fetchFromEdge } = await withDownloadTimeout(loadEdgeFetch())
       const signal = AbortSignal.timeout(TURN_REQUEST_TIMEOUT_MS)
       const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
       const response = await fetchFromEdge(this.edges.current, 'v1/turn', request)

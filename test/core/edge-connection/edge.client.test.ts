@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest
 import { nowMs } from '../../../client/core/base/clock.ts'
 import { Failures } from '../../../client/core/base/status-report.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
+import { obtainPass } from '../../../client/core/edge/pass-request.ts'
 import { newIdentity } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
@@ -129,9 +130,9 @@ describe('a client of a real edge', () => {
 
   it('shares one proof of work and one pass between simultaneous requests', async () => {
     const edge = edgeAt(`${real.url}/`)
-    const [one, two] = await Promise.all([edge.pass(), edge.pass()])
+    const [one, two] = await Promise.all([obtainPass(edge), obtainPass(edge)])
     expect(two).toBe(one)
-    expect(await edge.pass()).toBe(one)
+    expect(await obtainPass(edge)).toBe(one)
     expect(readPass(one)).toMatchObject({ subject: identity.bytes })
   })
 })
@@ -140,28 +141,28 @@ describe('the pass of a first-time visitor', () => {
   it('is initially a signed pass request, which the client creates without contacting the edge', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date'] })
-    const request = await edge.pass({ room: 'lobby' })
+    const request = await edge.passForRoom('lobby')
     expect(fromBase64url(request)).toHaveLength(EPHEMERAL_PASS_REQUEST_BYTES)
     expect(challengeIn(request)?.timeMs).toBe(Math.floor(Date.now() / 1_000) * 1_000)
-    expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
+    expect(await edge.passForRoom('lobby')).not.toBe(request)
   })
 
   it('is requested with the challenge from the edge’s refusal, and that challenge is used only once', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const server = new FalseEdge()
     const challenge = await server.challenge()
-    edge.dropPass(await edge.pass({ room: 'lobby' }), challenge)
-    expect(toBase64url(challengeIn(await edge.pass({ room: 'lobby' }))?.bytes ?? random(1))).toBe(
+    edge.dropPass(await edge.passForRoom('lobby'), challenge)
+    expect(toBase64url(challengeIn(await edge.passForRoom('lobby'))?.bytes ?? random(1))).toBe(
       challenge,
     )
-    expect(challengeIn(await edge.pass({ room: 'lobby' }))?.scope).toBe(SCOPE.client)
+    expect(challengeIn(await edge.passForRoom('lobby'))?.scope).toBe(SCOPE.client)
   })
 
   it('is replaced by the pass that the room issues', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const pass = await passOf(identity.bytes)
     edge.setPass(pass)
-    expect(await edge.pass({ room: 'lobby' })).toBe(pass)
+    expect(await edge.passForRoom('lobby')).toBe(pass)
   })
 })
 
@@ -175,9 +176,9 @@ describe('a pass', () => {
     expect(edge.renewAtMs - nowMs()).toBeGreaterThanOrEqual(PASS_LIFETIME_MS - PASS_RENEWAL_MS)
     expect(edge.renewAtMs - nowMs()).toBeLessThan(PASS_LIFETIME_MS - PASS_RENEWAL_MS / 2 + 1)
     vi.setSystemTime(startMs + PASS_LIFETIME_MS - 305_000)
-    expect(await edge.pass({ room: 'lobby' })).toBe(pass)
+    expect(await edge.passForRoom('lobby')).toBe(pass)
     vi.setSystemTime(startMs + PASS_LIFETIME_MS - 295_000)
-    expect(await edge.pass({ room: 'lobby' })).not.toBe(pass)
+    expect(await edge.passForRoom('lobby')).not.toBe(pass)
   })
 
   it('is stored for the next client with the same identity, until the edge refuses it', async () => {
@@ -185,29 +186,29 @@ describe('a pass', () => {
     const pass = await passOf(identity.bytes)
     edgeAt('http://127.0.0.1:9', storage).setPass(pass)
     const next = edgeAt('http://127.0.0.1:9', storage)
-    expect(await next.pass({ room: 'lobby' })).toBe(pass)
+    expect(await next.passForRoom('lobby')).toBe(pass)
     next.dropPass('another')
-    expect(await next.pass({ room: 'lobby' })).toBe(pass)
+    expect(await next.passForRoom('lobby')).toBe(pass)
     next.dropPass(pass)
-    expect(await next.pass({ room: 'lobby' })).not.toBe(pass)
-    expect(await edgeAt('http://127.0.0.1:9', storage).pass({ room: 'lobby' })).not.toBe(pass)
+    expect(await next.passForRoom('lobby')).not.toBe(pass)
+    expect(await edgeAt('http://127.0.0.1:9', storage).passForRoom('lobby')).not.toBe(pass)
   })
 })
 
 describe('a pass request over HTTP', () => {
   it('takes one round trip, or three if the edge requires proof of work', async () => {
     const server = await falseEdge()
-    await edgeAt(server.url).pass()
+    await obtainPass(edgeAt(server.url))
     expect(server.asked).toEqual({ challenges: 0, passes: 1 })
     server.refusals = [{ status: 410, code: 'expired' }]
-    await edgeAt(server.url).pass()
+    await obtainPass(edgeAt(server.url))
     expect(server.asked).toEqual({ challenges: 1, passes: 3 })
   })
 
   it('fails with a temporary error if the edge keeps refusing the challenges that it issued', async () => {
     const server = await falseEdge()
     server.refusals = ['expired', 'spent', 'forged'].map((code) => ({ status: 409, code }))
-    await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
+    await expect(obtainPass(edgeAt(server.url))).rejects.toMatchObject({ code: 'edge-unreachable' })
     expect(server.asked).toEqual({ challenges: 2, passes: 3 })
   })
 
@@ -222,8 +223,8 @@ describe('a pass request over HTTP', () => {
       const server = await falseEdge()
       server.refusals = [{ status, code }]
       const edge = edgeAt(server.url)
-      await expect(edge.pass()).rejects.toMatchObject({ code: told })
-      expect(await edge.pass()).toHaveLength(84)
+      await expect(obtainPass(edge)).rejects.toMatchObject({ code: told })
+      expect(await obtainPass(edge)).toHaveLength(84)
     },
   )
 
@@ -231,15 +232,15 @@ describe('a pass request over HTTP', () => {
     const server = await falseEdge()
     server.bits = 23
     server.refusals = [{ status: 410, code: 'expired' }]
-    await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'not-allowed' })
+    await expect(obtainPass(edgeAt(server.url))).rejects.toMatchObject({ code: 'not-allowed' })
   })
 
   it('rejects if the edge does not respond, or if the signal is aborted', async () => {
     const server = await falseEdge()
     server.stop()
     const edge = edgeAt(server.url)
-    await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
+    await expect(obtainPass(edge)).rejects.toMatchObject({ code: 'edge-unreachable' })
     const signal = AbortSignal.abort()
-    await expect(edge.pass({ signal })).rejects.toBe(signal.reason)
+    await expect(obtainPass(edge, signal)).rejects.toBe(signal.reason)
   })
 })

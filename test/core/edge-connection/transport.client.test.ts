@@ -6,7 +6,8 @@ import { Failures } from '../../../client/core/base/status-report.ts'
 import type { Platform } from '../../../client/core/doctor/examination.ts'
 import { request } from '../../../client/core/doctor/request.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
-import { diagnose, type EdgeInfo } from '../../../client/core/edge/requests.ts'
+import { diagnose, type EdgeInfo } from '../../../client/core/edge/edge-info.ts'
+import { obtainPass } from '../../../client/core/edge/pass-request.ts'
 import { errorForEndReason } from '../../../client/core/edge/socket-error.ts'
 import { TunnelTransport } from '../../../client/core/edge/tunnel.ts'
 import { newIdentity } from '../../../client/core/identity/identity.ts'
@@ -23,7 +24,6 @@ import {
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
-import { failImportsOf } from '../../support/failing-import.ts'
 
 const suite = await openSuite()
 const { identity } = await newIdentity(suite)
@@ -78,18 +78,8 @@ it.each([
   await diagnose(edge, 'unanswered')
 
   expect(edge.infoError?.message).toContain('is not a Waypost edge')
-  await expect(edge.pass({ room: 'lobby' })).resolves.toBeTypeOf('string')
-  await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
-})
-
-it("records why the edge's info is missing if the code that reads it does not load", async () => {
-  failImportsOf('client/core/edge/requests.ts')
-  vi.stubGlobal('fetch', async () => Response.json({}))
-  const edge = newEdge()
-  const failure = edge.fetchInfo().catch((error: unknown) => error)
-
-  await expect.poll(() => edge.infoError?.message, { timeout: 2_000 }).toContain('did not load')
-  expect(await failure).toBe(edge.infoError)
+  await expect(edge.passForRoom('lobby')).resolves.toBeTypeOf('string')
+  await expect(obtainPass(edge)).rejects.toMatchObject({ code: 'edge-unreachable' })
 })
 
 it('does not blame a voucher for the answer of another server', async () => {

@@ -88,9 +88,7 @@ it('a page that only chats never loads the code for streams or for other feature
     await page.route(/\/assets\/telemetry-/, () => {})
   })
 
-  await expect
-    .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
-    .toEqual(expect.arrayContaining(['reports', 'requests']))
+  await expect.poll(() => page.clock.runFor(1_000).then(() => filesOf(page))).toContain('reports')
 
   // Any further timer gets its chance to load something.
   for (let second = 0; second < 12; second++) {
@@ -132,7 +130,7 @@ it("a topic's subscriber loads no code for the mesh by default", async () => {
 it('a page rejoins after an outage of the edge, although its site has gone down too', async () => {
   const pages = await chat.openPair(browser, edge.url)
   for (const page of pages) {
-    await expect.poll(() => filesOf(page)).toEqual(expect.arrayContaining(['reports', 'requests']))
+    await expect.poll(() => filesOf(page)).toContain('reports')
     await withholdLazyScripts(page, (route) => route.abort())
     await page.evaluate(
       `globalThis.states = []; void room.on('state', () => states.push(room.state))`,
@@ -155,9 +153,7 @@ it('pages that listen for files can exchange them after the site has gone down',
   const pages = await chat.openPair(browser, edge.url)
   for (const page of pages) {
     await page.evaluate(ACCEPT_FILES)
-    await expect
-      .poll(() => filesOf(page))
-      .toEqual(expect.arrayContaining(['requests', 'streaming']))
+    await expect.poll(() => filesOf(page)).toContain('streaming')
     await withholdLazyScripts(page, (route) => route.abort())
   }
 

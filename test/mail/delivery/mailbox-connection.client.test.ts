@@ -4,6 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { Failures } from '../../../client/core/base/status-report.ts'
 import { Edges } from '../../../client/core/edge/edges.ts'
+import { obtainPass } from '../../../client/core/edge/pass-request.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { createEdgeAccess } from '../../../client/host/edge-access.ts'
@@ -80,7 +81,7 @@ async function setAccess(owner: MailOwner, ownerSocket: Owner): Promise<void> {
   const response = await fetch(mailboxUrl(owner, '/access'), {
     method: 'PUT',
     headers: {
-      Authorization: `Bearer ${await ownerSocket.edges.current.pass()}`,
+      Authorization: `Bearer ${await obtainPass(ownerSocket.edges.current)}`,
       'Content-Type': 'application/json',
     },
     body: JSON.stringify({ keys: [toBase64url(owner.accessKey)], strangers: false }),

@@ -9,6 +9,7 @@ import { request as httpsRequest } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Edge } from '../../../../client/core/edge/edge.ts'
+import { obtainPass } from '../../../../client/core/edge/pass-request.ts'
 import type { FeatureHost } from '../../../../client/host/feature-host.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { createClient, type ReadyWaypost } from '../../../../client/index.ts'
@@ -368,7 +369,7 @@ class DrillData {
  * encoded access token if there is one.
  */
 async function getAuthorization(edgeConnection: Edge): Promise<string> {
-  const pass = await edgeConnection.pass()
+  const pass = await obtainPass(edgeConnection)
   const token = await edgeConnection.client.tokens?.latest()
 
   return `Bearer ${pass}${token ?? ''}`

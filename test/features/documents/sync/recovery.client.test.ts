@@ -70,7 +70,7 @@ it('a document reports why the edge refused it, and does not retry', async () =>
 })
 
 it('a document retries importing its code after a failed load', async () => {
-  const restoreImports = failImportsOf('client/core/edge/requests.ts')
+  const restoreImports = failImportsOf('client/features/documents/open-documents.ts')
   const document = openPrivateDocument(await openClient(edge.url, withAccess({})), 'notes')
   document.on('state', () => {})
   const invite = () => document.members.invite('read', { timeoutMs: 20 }).catch(String)

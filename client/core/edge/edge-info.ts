@@ -1,8 +1,4 @@
 // Finds out about an edge over HTTP: what it says about itself, and why a socket to it has failed.
-//
-// A first join needs none of this, nor a request for a pass, so both load later. Every client
-// downloads them as soon as a socket is open, because the site may be unreachable by the time that
-// they are needed.
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -35,8 +31,6 @@ import {
 } from './edge-client.ts'
 import { isTemporaryError } from './socket-error.ts'
 import type { TunnelTransport } from './tunnel.ts'
-
-export { requestPass } from './pass-request.ts'
 
 // ---- the response to GET /v1/bootstrap ----------------------------------------------------------
 
