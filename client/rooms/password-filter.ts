@@ -3,19 +3,23 @@
 //
 // The edge knows that address, however, and can list anyone. The filter therefore sits between the
 // room's connection and its listener, and hides every member whose credentials lack a proof of our
-// password. A hidden member gets neither a link through this room nor a key.
+// password. A hidden member gets neither a link through this room nor a key. The proofs are
+// checked before the connection reads the message that lists them (proof-queue.ts).
 //
 // The proof covers the member's connection key. Whoever replays it therefore cannot sign a card for
 // that member, even with its stolen persistent identity, and gets no link either.
 
 import { concat } from '../../protocol/core/base/formats/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { PROOF_BYTES, passwordTag, prove } from '../../protocol/core/crypto/password-proofs.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { RoomEvent } from '../../protocol/rooms/client/machine.ts'
+import { ProofQueue } from '../../protocol/rooms/client/proof-queue.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { nowMs } from '../core/base/clock.ts'
 import { requireSubtle } from '../core/base/platform.ts'
+import type { SocketQueue } from '../core/edge/edge-socket.ts'
 import type { ClientServices } from './client-services.ts'
 import type { EventFilter, RoomConnection } from './room-connection.ts'
 
@@ -35,16 +39,28 @@ export async function protectRoom(
   const filter = new PasswordFilter(connection, owner, key)
 
   const { bytes: peer, session } = owner.parts.identity
-  const proof = prove(key, { peer, session }, credentials)
+  const { hash } = owner.parts.suite
+  const [tag, proof] = await Promise.all([
+    passwordTag(hash, key),
+    prove(hash, key, { peer, session }, credentials),
+  ])
 
-  connection.setPasswordTag(passwordTag(key))
+  connection.setPasswordTag(tag, (giveUp) => filter.createQueue(giveUp))
   connection.setFilter(filter)
   connection.dispatch({ kind: 'setCredentials', credentials: concat([credentials, proof]) })
   return filter
 }
 
+type Listing = Pick<KnownMember, 'peer' | 'session' | 'credentials'>
+
+/** This has all that a proof covers, and the proof. Both ids have a fixed length. */
+const toProofKey = ({ peer, session, credentials }: Listing) =>
+  toBase64url(concat([peer, session, credentials]))
+
 export class PasswordFilter implements EventFilter {
   readonly #visible = new WeakSet<KnownMember>()
+  /** The listings with a valid proof that the connection has yet to apply, by `toProofKey`. */
+  readonly #proven = new Set<string>()
   readonly #connection: RoomConnection
   readonly #owner: ClientServices
   readonly #key: Uint8Array
@@ -65,15 +81,39 @@ export class PasswordFilter implements EventFilter {
     return this.#visible.has(member)
   }
 
-  /** The check is synchronous, so that the room's events keep their order. */
-  onEvent(event: RoomEvent): void {
-    if (event.kind === 'arrived') {
-      const { member } = event
-      const expected = prove(this.#key, member, member.credentials.subarray(0, -PROOF_BYTES))
+  /** Called for each new socket. */
+  createQueue(giveUp: (cause: unknown) => void): SocketQueue {
+    const queue = new ProofQueue({ hasProof: (listing) => this.#hasProof(listing), giveUp })
+    this.#proven.clear()
 
-      if (equalMacs(expected, member.credentials.subarray(-PROOF_BYTES))) {
-        this.#visible.add(member)
-      }
+    // An error in `handle` stays unhandled, as it would in the socket's own listener.
+    return (data, handle) => void queue.add(data, (proven) => this.#handleWith(proven, handle))
+  }
+
+  async #hasProof(listing: Listing): Promise<boolean> {
+    const { hash } = this.#owner.parts.suite
+    const { credentials } = listing
+
+    const expected = await prove(hash, this.#key, listing, credentials.subarray(0, -PROOF_BYTES))
+    return equalMacs(expected, credentials.subarray(-PROOF_BYTES))
+  }
+
+  #handleWith(proven: readonly Listing[], handle: () => void): void {
+    for (const listing of proven) {
+      this.#proven.add(toProofKey(listing))
+    }
+
+    handle()
+
+    // The roster of a new socket can take several messages, and is applied with the last.
+    if (this.#connection.machine.state !== 'connecting') {
+      this.#proven.clear()
+    }
+  }
+
+  onEvent(event: RoomEvent): void {
+    if (event.kind === 'arrived' && this.#proven.has(toProofKey(event.member))) {
+      this.#visible.add(event.member)
     }
 
     if (!('member' in event) || this.isVisible(event.member)) {

@@ -13,7 +13,7 @@ import {
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { joinSubprotocols } from '../../protocol/rooms/upgrade-headers.ts'
 import { MachineRunner } from '../core/base/machine-runner.ts'
-import { EdgeSocket } from '../core/edge/edge-socket.ts'
+import { type CreateSocketQueue, EdgeSocket } from '../core/edge/edge-socket.ts'
 import type { Edges } from '../core/edge/edges.ts'
 import type { Identity } from '../core/identity/identity.ts'
 import type { Relay } from '../core/link/peer-link.ts'
@@ -107,7 +107,8 @@ export class RoomConnection {
   }
 
   /** Call this before `start`. The edge has a separate room for each tag. */
-  setPasswordTag(tag: string): void {
+  setPasswordTag(tag: string, createQueue: CreateSocketQueue): void {
+    this.#socket.createQueue = createQueue
     this.#socket.setPath(`${roomPath(this.name)}?tag=${tag}`)
   }
 

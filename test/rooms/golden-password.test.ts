@@ -3,6 +3,7 @@
 
 import { pbkdf2Sync } from 'node:crypto'
 import { expect, it, vi } from 'vitest'
+import { openSuite } from '../../client/core/identity/open-suite.ts'
 import type { ClientServices } from '../../client/rooms/client-services.ts'
 import { protectRoom } from '../../client/rooms/password-filter.ts'
 import type { RoomConnection } from '../../client/rooms/room-connection.ts'
@@ -12,7 +13,10 @@ import { hmac, join } from '../core/crypto/node-crypto.ts'
 
 it('has the golden tag and proof', async () => {
   const { peer, session } = await goldenEndpoint('ada', 'ephemeral')
-  const owner = { parts: { identity: { bytes: peer, session } } } as unknown as ClientServices
+  const suite = await openSuite()
+  const owner = {
+    parts: { suite, identity: { bytes: peer, session } },
+  } as unknown as ClientServices
   const calls = { setPasswordTag: vi.fn(), setFilter: vi.fn(), dispatch: vi.fn() }
   const connection = { network: 'main', name: 'lobby', ...calls } as unknown as RoomConnection
 

@@ -39,6 +39,15 @@ export type EdgeSocketEffect =
   | SocketEffect
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
 
+/**
+ * Lets the owner delay the events of one socket. It must handle them all in their order, or else
+ * give the socket up. `data` is a message, or the reason of the close event.
+ */
+export type SocketQueue = (data: Uint8Array | string, handle: () => void) => void
+export type CreateSocketQueue = (giveUp: (cause: unknown) => void) => SocketQueue
+
+const NO_QUEUE: SocketQueue = (_data, handle) => handle()
+
 interface EdgeSocketOptions {
   readonly edges: Edges
   /** Relative to the edge's URL. */
@@ -68,6 +77,8 @@ type Phase =
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. Only this class changes it. */
   edge: Edge
+  /** Set this before the first attempt. */
+  createQueue: CreateSocketQueue | undefined
   #options: EdgeSocketOptions
   /**
    * Set if a feature, and not the application, has opened this socket. It is a name such as
@@ -83,7 +94,7 @@ export class EdgeSocket {
   #credentialsRequest: AbortController | undefined
   /** Cancels the pending renewal of the lease. */
   #leaseRenewal = new AbortController()
-  /** Why the last attempt failed before it had a socket. */
+  /** Why the last attempt failed before it had a socket, or why its queue gave up. */
   #attemptError: unknown
   /** Why the edge closed the last socket, if it gave a reason. */
   #closeError: unknown
@@ -222,12 +233,11 @@ export class EdgeSocket {
   #listen(socket: WebSocket | TunnelSocket, socketId: number): void {
     const { dispatch } = this.#options
 
-    const onMessage = ({ data }: { readonly data: string | ArrayBuffer }) => {
+    const onMessage = (data: Uint8Array | string) => {
       this.#phase = 'answered'
 
       if (typeof data !== 'string') {
-        const bytes = new Uint8Array(data)
-        return dispatch({ kind: 'socketMessage', socket: socketId, bytes })
+        return dispatch({ kind: 'socketMessage', socket: socketId, bytes: data })
       }
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
@@ -237,9 +247,23 @@ export class EdgeSocket {
       }
     }
 
+    const giveUp = (cause: unknown) => {
+      if (this.#socket === socket) {
+        const problem = `could not handle the edge's messages: ${cause}`
+        this.#attemptError = new WaypostError('edge-unreachable', problem, { cause })
+        this.#close(CLOSE_RECONNECTING)
+        this.#onClosed(socketId, { code: CLOSE_RECONNECTING, reason: '' })
+      }
+    }
+    const enqueue = this.createQueue?.(giveUp) ?? NO_QUEUE
+
     socket.binaryType = 'arraybuffer'
-    socket.onmessage = onMessage
-    socket.onclose = (event: CloseEvent) => this.#onClosed(socketId, event)
+    socket.onclose = (event: CloseEvent) =>
+      enqueue(event.reason, () => this.#onClosed(socketId, event))
+    socket.onmessage = ({ data }: { readonly data: string | ArrayBuffer }) => {
+      const message = typeof data === 'string' ? data : new Uint8Array(data)
+      enqueue(message, () => onMessage(message))
+    }
   }
 
   #onClosed(socketId: number, { code, reason }: { code: number; reason: string }): void {
