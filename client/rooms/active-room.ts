@@ -14,6 +14,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import type { EndReason, RoomEvent, RoomEventOf } from '../../protocol/rooms/client/machine.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
+import { findParentOfNewcomer } from '../../protocol/rooms/key-tree.ts'
 import type { HandleState } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import { type FailureDisplay, loadCode } from '../core/base/lazy-code.ts'
@@ -351,6 +352,11 @@ export class ActiveRoom {
           link.reportKeys()
         }
       }
+    } else if (isHelloSent) {
+      // In a large room, only our parent in the key tree has been shown our card.
+      const parent = findParentOfNewcomer(this.members)
+      const link = parent && this.#owner.links.findByEndpoint(parent)
+      link?.reportKeys()
     }
 
     this.#owner.monitor?.roomEntered(this.name)

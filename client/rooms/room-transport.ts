@@ -201,6 +201,12 @@ export class RoomTransport {
       this.#outbox.addMember(member)
       this.#addSender(member, credentials)
       this.#renewOwnKeySoon()
+
+      if (this.#isOnline && this.#isReceiving && this.#keys.isParentOf(member)) {
+        // Its card is on the way, so the link need not ask for it.
+        this.#client.links.findByEndpoint(member)?.reportKeys()
+        this.#keys.offerTo(member)
+      }
     }
 
     // The application needs the member's presence again, even if it has not changed.

@@ -160,3 +160,40 @@ it('clients replace their cards after a day, without a leave or a lost message',
   await team.advance(SECOND)
   expect(clientOf(bob).drops.of('stale')).toBeGreaterThan(0)
 })
+
+it.each([
+  ['an ephemeral', { identity: undefined }, { roundTrips: 0, billed: 0 }],
+  ['a persistent', {}, { roundTrips: 1, billed: 0 }],
+])('a large room offers its keys to a newcomer with %s identity', async (_, options, expected) => {
+  const oneWayMs = 200
+  const { members } = await fillRoom(team, LARGE)
+  const tab = await team.device('dan').open({ features: [], ...options })
+
+  // Only the newcomer is far from the edge, so its time counts its round trips.
+  for (const member of members) {
+    member.tab.page.baseLatencyMs = 1
+  }
+  tab.page.baseLatencyMs = oneWayMs
+
+  const countBilled = () => team.edge.total('socketMessages')
+  const atJoin = { nowMs: 0, billed: 0 }
+  tab.page.intercept = (request, forward) => {
+    if (request.url.includes('/rooms/lobby')) {
+      Object.assign(atJoin, { nowMs: team.world.nowMs, billed: countBilled() })
+    }
+
+    return forward()
+  }
+
+  const readyAtMs = await tab.run(async (waypost) => {
+    const { peers } = await waypost.room('lobby', { presence: { mood: 'new' } }).ready
+    expect(peers.map(({ presence }) => presence.mood)).toEqual(members.map(() => 'calm'))
+    return team.world.nowMs
+  })
+  await team.advance(2 * SECOND)
+
+  const welcomedAtMs = atJoin.nowMs + oneWayMs
+  const roundTrips = Math.round((readyAtMs - welcomedAtMs) / (2 * oneWayMs))
+  expect({ roundTrips, billed: countBilled() - atJoin.billed }).toEqual(expected)
+  expect(members[0]?.peer('dan')?.presence).toEqual({ mood: 'new' })
+})

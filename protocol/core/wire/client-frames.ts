@@ -49,7 +49,7 @@ const welcome = t.record({
   resumed: t.flag,
   /** True if members may have come and gone since the join's position, whom the roster omits. */
   hasGap: t.flag,
-  /** True if the others got the join's `hello`. */
+  /** True if the others got the join's `hello`, or in a large room the newcomer's parent. */
   greeted: t.flag,
   address: t.u32,
   keepAliveMs: t.u32,

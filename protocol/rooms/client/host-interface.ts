@@ -52,7 +52,7 @@ export type RoomClientInput =
    * are not in the room, or lose the socket before it is sent.
    */
   | { readonly kind: 'append'; readonly mark: Mark; readonly payload: Uint8Array }
-  /** The join carries this frame to the links of a small room's members. Set it before `start`. */
+  /** The join carries this frame to a small room's members, or to our parent. Set it before `start`. */
   | { readonly kind: 'setHello'; readonly hello: Uint8Array }
   /** This must precede the socket's `start` input, because credentials are fixed until we leave. */
   | { readonly kind: 'setCredentials'; readonly credentials: Uint8Array }
@@ -90,7 +90,7 @@ export type RoomClientEffect =
 
 /** The effects that tell the rest of the client what has happened in the room. */
 export type RoomEvent =
-  /** We are in the room and have the roster. If `isHelloSent`, the members have our hello. */
+  /** We are in the room and have the roster. If `isHelloSent`, our hello was forwarded. */
   | { readonly kind: 'entered'; readonly isRejoin: boolean; readonly isHelloSent: boolean }
   /** We have lost our socket, and are reconnecting. */
   | Extract<SocketEffect, { kind: 'interrupted' }>

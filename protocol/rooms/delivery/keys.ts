@@ -19,6 +19,7 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { CARD_LIFETIME_MS } from '../../core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../core/webrtc/negotiation/limits.ts'
+import { parentRank } from '../key-tree.ts'
 import { type BodyOf, type Grant, KEY_ID_BYTES } from './frames.ts'
 import { DEPARTED_TICKS } from './limits.ts'
 
@@ -34,8 +35,6 @@ const RETENTION_MS = 120_000
 
 /** A sender gets the next shared key this long before it needs it. */
 const LEAD_MS = 10_000
-
-const TREE_CHILDREN = 8
 
 /** The wait for a member to acknowledge our request. It doubles with each member that we ask. */
 const PATIENCE_TICKS = 2
@@ -409,6 +408,25 @@ export class RoomKeys<Member extends KeyHolder> {
     }
   }
 
+  /** True if the member that we have just added is about to ask us for its keys. */
+  isParentOf(newcomer: Member): boolean {
+    const sinceMs = this.#host.sinceMs()
+    if (this.isSmall || newcomer.sinceMs < this.seenAtMs) {
+      return false
+    }
+
+    const rank = [...this.#members].filter((member) => member.sinceMs < sinceMs).length
+    return rank === parentRank(this.#members.size)
+  }
+
+  /** Answers a newcomer's first request in advance, under the same rules as any other. */
+  offerTo(newcomer: Member): void {
+    const ofPresence = [...this.#inUse.values()].flatMap(({ presence }) => presence?.id ?? [])
+    const ids = [FRESH, ...new Set(ofPresence)]
+
+    this.#answer(newcomer, { kind: 'keysWanted', isFromSender: false, ids })
+  }
+
   #answer(asker: Member, { ids: allIds, isFromSender }: BodyOf<'keysWanted'>): void {
     if (!this.#members.has(asker)) {
       return
@@ -613,7 +631,7 @@ export class RoomKeys<Member extends KeyHolder> {
 
     const ancestors: (Member | undefined)[] = []
     for (let rank = older.length; rank > 0; ancestors.push(older[rank])) {
-      rank = Math.floor((rank - 1) / TREE_CHILDREN)
+      rank = parentRank(rank)
     }
 
     const fromTree = (attempts === 0 ? ancestors.find(isCandidate) : undefined) ?? pickFrom(older)

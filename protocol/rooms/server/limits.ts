@@ -34,7 +34,7 @@ export const CONNECTIONS_OF_PEER_MAX = 16
 export const METADATA_BYTES_MAX = 1_088
 
 /**
- * Maximum size of the hello in a join. Small rooms forward it to their members without storing it.
+ * Maximum size of the hello in a join. The room forwards it without storing it.
  * A larger hello is refused as `too-large`.
  */
 export const HELLO_BYTES_MAX = 1_536

@@ -13,6 +13,7 @@ import { PONG_TIMEOUT_MS } from '../../core/reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../core/webrtc/negotiation/limits.ts'
 import { type MemberState, WIRE_VERSION } from '../../core/wire/frame-registry.ts'
 import { encode, type JoinFrame, type Mark, type RosterMember } from '../../core/wire/frames.ts'
+import { findParentOfNewcomer } from '../key-tree.ts'
 import { createOwnEntry } from '../origin.ts'
 import { Awaited } from './awaited.ts'
 import type { RoomConfig } from './config.ts'
@@ -190,6 +191,7 @@ export class Roster {
 
     const resumed = member !== undefined
     let hello: Uint8Array = NO_BYTES
+    let parent: Member | undefined
 
     if (member !== undefined) {
       this.#resume(member, membership.mark)
@@ -200,20 +202,37 @@ export class Roster {
         return emit({ kind: 'refuseJoin', code: 'room-full' })
       }
 
-      // A small room forwards the newcomer's first frame, which saves it a round trip.
-      hello = memberCount < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
+      // Forwarding the newcomer's first frame saves it a round trip. In a small room everyone has
+      // keys for it, and in a large one its parent.
+      if (memberCount < SMALL_ROOM_PEERS_MAX) {
+        hello = join.hello
+      } else if (join.hello.length > 0) {
+        parent = this.#findConnectedParent()
+      }
+
       member = this.#createMember(join, membership)
     }
 
     member.openedAtMs = this.#openedAtMs
     emit({ kind: 'accept', member })
 
-    for (const frame of this.#welcome(member, membership, resumed, hello.length > 0)) {
+    const greeted = hello.length > 0 || parent !== undefined
+    for (const frame of this.#welcome(member, membership, resumed, greeted)) {
       emit({ kind: 'send', to: member, frame })
     }
 
     const frame = encode({ kind: 'member', member, hello })
     emit({ kind: 'sendAll', except: member, frame, lossy: false })
+
+    if (parent !== undefined) {
+      const relayed = encode({ kind: 'relay', address: member.address, payload: join.hello })
+      emit({ kind: 'send', to: parent, frame: relayed })
+    }
+  }
+
+  #findConnectedParent(): Member | undefined {
+    const parent = findParentOfNewcomer([...this.connected(), ...this.reconnecting()])
+    return parent && isConnected(parent) ? parent : undefined
   }
 
   /** Returns the number of members, or infinity if the peer has too many connections. */

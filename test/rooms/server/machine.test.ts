@@ -170,19 +170,21 @@ describe('a new member’s hello', () => {
     expect(most).toBeLessThan(HELLO_BYTES_MAX)
   })
 
-  it('is not forwarded in a large room, where members do not all connect to each other', () => {
+  it('reaches only its parent in a large room, where guests do not count', () => {
     const room = new Room()
     const people = Array.from({ length: SMALL_ROOM_PEERS_MAX }, (_, n) =>
-      new Person(`${n}`).joins(room),
+      new Person(`${n}`).joins(room, { credentials: new Uint8Array(n === 0 ? 0 : 1) }),
     )
     for (const person of people) {
       person.takeFrames('member')
     }
 
     const late = new Person('late').joins(room, { hello })
-    expect(late.takeFrames('welcome')).toMatchObject([{ greeted: false }])
+    expect(late.takeFrames('welcome')).toMatchObject([{ greeted: true }])
 
     for (const person of people) {
+      const relayed = person === people[2] ? [{ address: late.address, payload: hello }] : []
+      expect(person.takeFrames('relay')).toMatchObject(relayed)
       expect(person.takeFrames('member')).toMatchObject([{ hello: new Uint8Array() }])
     }
   })
