@@ -2,6 +2,7 @@
 // client. The simulator's cipher hides nothing, so tests ask what a real client manages to open.
 
 import type { EventFilter } from '../../client/rooms/room-connection.ts'
+import { encode, type Frame } from '../../protocol/core/wire/frames.ts'
 import type { RoomEvent } from '../../protocol/rooms/client/machine.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import type { Member } from '../contract/members.ts'
@@ -38,6 +39,14 @@ export class EdgeInClient {
   /** How this member's roster lists another. */
   listing({ tab }: Member): KnownMember {
     return this.connection.machine.roster.get(tab.waypost.connectionId)!
+  }
+
+  /** Unlike an event, a frame also passes the check of passwords, and the room's machine. */
+  sendFrame(frame: Frame): void {
+    const socket = fieldOf(fieldOf(this.connection, '#socket') as object, '#socket') as WebSocket
+    const data = encode(frame).slice().buffer
+
+    this.#member.tab.start(() => socket.onmessage?.({ data } as MessageEvent))
   }
 
   inject(...events: readonly RoomEvent[]): void {

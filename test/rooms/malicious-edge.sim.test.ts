@@ -154,15 +154,18 @@ describe('the edge', () => {
 
     const tab = await team.device('ada', 'stolen phone').open({ features: [] })
     const thief = clientOf({ tab })
-    const { session, connectionId, connectionKey } = thief.parts.identity
+    const { session, connectionKey } = thief.parts.identity
     const hello = await tab.run(() => thief.links.ownKeys.cardFrame('both'))
 
     const stayAndProof = adasListing.credentials.subarray(connectionKey.credentials.length)
     const credentials = concat([connectionKey.credentials, stayAndProof])
-    edge.inject(
-      { kind: 'arrived', member: { ...adasListing, session, connectionId, credentials }, hello },
-      { kind: 'arrived', member: adasListing, hello },
-    )
+    const replayed = { ...adasListing, state: 'connected', changedAtMs: team.world.nowMs } as const
+    edge.sendFrame({ kind: 'member', member: replayed, hello })
+    edge.sendFrame({
+      kind: 'member',
+      member: { ...replayed, address: 1, session, credentials },
+      hello,
+    })
     await team.advance(SECOND)
 
     const { drops, links } = clientOf(bob)

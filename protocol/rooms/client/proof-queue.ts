@@ -15,8 +15,8 @@ import { trySplitFrames } from '../../core/wire/batch.ts'
 import { tryDecode } from '../../core/wire/client-frames.ts'
 import type { RosterMember } from '../../core/wire/frames.ts'
 
-/** An honest edge disconnects us before we have this much unread. Above it, we reconnect. */
-export const WAITING_BYTES_MAX = 32 * MIB
+/** Three times what an honest edge lets us leave unread. Above it, we reconnect. */
+export const WAITING_BYTES_MAX = 16 * MIB
 const EVENT_OVERHEAD_BYTES = 256
 
 export interface ProofQueueHost {
