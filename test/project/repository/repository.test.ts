@@ -121,8 +121,6 @@ describe('the dependencies', () => {
         'protocol/core/admission/fingerprint.ts',
         // The DAG's machine compares hashes before it votes, and a machine is synchronous.
         'protocol/experimental/dag/crypto/wire.ts',
-        // A join advances the room key before the next entry of the log is handled.
-        'protocol/core/crypto/password-proofs.ts',
         'protocol/core/crypto/pure-ed25519.ts',
         'protocol/core/crypto/pure-ml-dsa.ts',
       ]),
