@@ -5,7 +5,7 @@ import type { Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { type ReplaceOptions, type ReplaceResult, runReplacement } from './features/users/api.ts'
 import type { DocumentMover } from './features/users/index.ts'
-import { getClientHandle } from './runtime/client-handle.ts'
+import { getClientHandle } from './runtime/client.ts'
 
 export {
   acceptKey,

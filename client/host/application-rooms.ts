@@ -24,13 +24,13 @@ export interface ApplicationRooms {
 export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): ApplicationRooms => {
   const client = getClient(host.waypost)
 
-  // The client has a view for each room that the application has joined, and for no other room.
-  const { views } = client.rooms
-
   return {
-    get: (name) => (views.has(name) ? createRoomAccess(client, name, views.get(name)) : undefined),
+    get(name) {
+      const room = client.findRoom(name)
+      return room && createRoomAccess(client, name, room)
+    },
     get all() {
-      return [...views].map(([name, view]) => createRoomAccess(client, name, view))
+      return client.joinedRooms.map((room) => createRoomAccess(client, room.name, room))
     },
     onMembersChange: (handler) => getRegistry(client).watchMembers(handler),
   }

@@ -25,7 +25,7 @@ import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../core/iden
 import { formatUser, parseUser, toIdentityName } from '../core/login/identity-name.ts'
 import { allowsOfflineStart, awaitAnswer } from '../core/login/login-handler.ts'
 import type { FirstRequest } from '../core/login/login-request.ts'
-import { type ClientHandle, getClientHandle } from '../runtime/client-handle.ts'
+import { type ClientHandle, getClientHandle } from '../runtime/client.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']

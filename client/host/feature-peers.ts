@@ -12,7 +12,7 @@ import { lacks } from '../../protocol/rooms/client/roster.ts'
 import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import type { Links } from '../core/link/links.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
-import type { WaypostClient } from '../runtime/client.ts'
+import type { Client } from '../runtime/client.ts'
 import type { FeaturePeers, PeerSendOptions } from './feature-host.ts'
 
 type Right = keyof typeof DENIED
@@ -30,12 +30,12 @@ interface FeatureRegistration {
 
 /** Passes the messages and the connection changes of a client's links to its features. */
 export class PeerDispatcher {
-  readonly #client: WaypostClient
+  readonly #client: Client
   readonly #features = new Map<string, FeatureRegistration>()
   /** The links that we have reported to the features as connected. */
   readonly #connected: Set<PeerLink>
 
-  constructor(client: WaypostClient) {
+  constructor(client: Client) {
     this.#client = client
     this.#connected = new Set([...client.links.all.values()].filter(isUsableByFeatures))
   }

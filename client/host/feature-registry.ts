@@ -30,9 +30,8 @@ import { memoryStorage } from '../core/identity/memory-storage.ts'
 import { storageOfFeature } from '../core/identity/storage.ts'
 import type { Handling } from '../core/link/handling.ts'
 import { ALL_DENIED, type PeerLink } from '../core/link/peer-link.ts'
-import type { RoomView } from '../rooms/room-view.ts'
-import { getClient, type WaypostClient } from '../runtime/client.ts'
-import { getClientHandle } from '../runtime/client-handle.ts'
+import type { AppRoom } from '../rooms/app-room.ts'
+import { type Client, getClient, getClientHandle } from '../runtime/client.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost, FeatureIdentity } from './feature-host.ts'
 import { PeerDispatcher } from './feature-peers.ts'
@@ -80,11 +79,11 @@ export function watchSends(host: FeatureHost, listener: SendListener): () => voi
 
 /** Returns true if the application has switched the feature on. */
 export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
-  return getClientHandle(host.waypost, feature).features.has(feature)
+  return getClientHandle(host.waypost, feature).enabledFeatures.has(feature)
 }
 
 /** Returns the client's registry. The first call creates it, and sets `client.features`. */
-export function getRegistry(client: WaypostClient): FeatureRegistry {
+export function getRegistry(client: Client): FeatureRegistry {
   if (client.features instanceof FeatureRegistry) {
     return client.features
   }
@@ -117,7 +116,7 @@ class FeatureRegistry implements ClientFeatures {
   readonly peers: PeerDispatcher
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
-  readonly #client: WaypostClient
+  readonly #client: Client
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #waitingSenders = new Map<PeerLink, WaitingSender>()
   readonly #clock: EdgeClock
@@ -132,7 +131,7 @@ class FeatureRegistry implements ClientFeatures {
   readonly #statusReaders = new Map<string, () => unknown>()
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
 
-  constructor(client: WaypostClient) {
+  constructor(client: Client) {
     this.#client = client
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.peers = new PeerDispatcher(client)
@@ -340,8 +339,8 @@ class FeatureRegistry implements ClientFeatures {
   // be the real user with a new key.
 
   verifyAllMembers(): void {
-    for (const { members, connection } of this.#client.rooms.all) {
-      for (const member of members) {
+    for (const connection of this.#client.connections) {
+      for (const member of connection.members) {
         this.verifyMember(connection, member)
       }
     }
@@ -369,14 +368,14 @@ class FeatureRegistry implements ClientFeatures {
 
     // Update which members the application sees. We defer that, because the room may be in the
     // middle of announcing its members.
-    queueMicrotask(() => this.#client.rooms.views.get(room.name)?.refilter())
+    queueMicrotask(() => this.#client.findRoom(room.name)?.refilter())
   }
 
   /** An update scans all members, so one for every arrival would make joining quadratic. */
   updateUnapproved(roomName: string, member: KnownMember): void {
-    const view = this.#client.rooms.views.get(roomName)
-    if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
-      const scheduleUpdate = getUpdateScheduler(view)
+    const room = this.#client.findRoom(roomName)
+    if (room !== undefined && (member.access?.isImpostor || room.unapproved.length > 0)) {
+      const scheduleUpdate = getUpdateScheduler(room)
       scheduleUpdate()
     }
   }
@@ -404,18 +403,18 @@ class FeatureRegistry implements ClientFeatures {
 }
 
 /**
- * Each view has one function that schedules an update of `view.unapproved`, which the application
- * reads as `room.unapproved`. Calls in quick succession share one update, in a microtask.
+ * Each room has one function that schedules an update of `room.unapproved`.
+ * Calls in quick succession share one update, in a microtask.
  */
-const getUpdateScheduler = /* @__PURE__ */ oncePer((view: RoomView) =>
+const getUpdateScheduler = /* @__PURE__ */ oncePer((room: AppRoom) =>
   oncePerMicrotask(() => {
-    const unapproved = view.activeRoom.members
+    const unapproved = room.connection.members
       .filter(({ access }) => access?.isImpostor)
       .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.stated?.userId }))
 
-    if (JSON.stringify(unapproved) !== JSON.stringify(view.unapproved)) {
-      view.unapproved = unapproved
-      view.shared.emit('unapproved')
+    if (JSON.stringify(unapproved) !== JSON.stringify(room.unapproved)) {
+      room.unapproved = unapproved
+      room.shared.emit('unapproved')
     }
   }),
 )

@@ -49,11 +49,11 @@ export {
 } from './feature-registry.ts'
 export type { FeatureStatus } from '../core/base/status-report.ts'
 export {
-  ClientHandle,
+  Client,
   delayClientUntil,
   enableFeature,
   getClientHandle,
-} from '../runtime/client-handle.ts'
+} from '../runtime/client.ts'
 
 // Handles, events and argument checks, for an API that behaves like the core's.
 export { openHandle, type Resource, shareResource } from './open-handle.ts'
@@ -93,7 +93,7 @@ export type { WaypostStream } from '../core/streams/stream.ts'
 export { meet, type Meeting, type SelectiveMeeting } from './meet.ts'
 export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './room-access.ts'
 export { getRooms, listRoomLinks } from './application-rooms.ts'
-export { getOpenRoom } from '../rooms/open-room.ts'
+export { getAppRoom } from '../rooms/open-room.ts'
 export { mergePresence } from '../core/base/presence.ts'
 
 // Clocks, timers, state machines and the platform.

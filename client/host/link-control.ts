@@ -6,7 +6,7 @@ import { oncePer } from '../core/base/once-per.ts'
 import { Circuit, type Forward } from '../core/link/circuit.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
 import type { PeerLinkSettings } from '../core/link/send-options.ts'
-import { getClient, type WaypostClient } from '../runtime/client.ts'
+import { type Client, getClient } from '../runtime/client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getRegistry } from './feature-registry.ts'
 import { measureLinkQuality } from './link-measurements.ts'
@@ -124,11 +124,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
   }
 })
 
-function mayOpenCircuit(
-  { links, parts }: WaypostClient,
-  endpoint: Endpoint,
-  isCutOff: boolean,
-): boolean {
+function mayOpenCircuit({ links, parts }: Client, endpoint: Endpoint, isCutOff: boolean): boolean {
   const isSelf = endpoint.connectionId === parts.identity.connectionId
   if (isSelf || links.blocked.has(endpoint.id)) {
     return false
@@ -138,7 +134,7 @@ function mayOpenCircuit(
   return links.findByEndpoint(endpoint)?.via === undefined || isCutOff
 }
 
-function toLinkView(link: PeerLink, client: WaypostClient): LinkView {
+function toLinkView(link: PeerLink, client: Client): LinkView {
   const { directAliveAtMs } = link
 
   return {
@@ -153,9 +149,9 @@ function toLinkView(link: PeerLink, client: WaypostClient): LinkView {
   }
 }
 
-function isLinkUsed(link: PeerLink, { rooms, streams }: WaypostClient): boolean {
-  const isUsedByRoom = [...rooms.all].some(
-    (room) => room.keepsLinksInUse && room.connection.machine.roster.get(link.connectionId),
+function isLinkUsed(link: PeerLink, { connections, streams }: Client): boolean {
+  const isUsedByRoom = [...connections].some(
+    (room) => room.keepsLinksInUse && room.machine.roster.get(link.connectionId),
   )
   const hasStreams = (streams?.count(link) ?? 0) > 0
 
@@ -201,7 +197,7 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
     getQuality: (endpoint) => measureLinkQuality(links.findByEndpoint(endpoint)),
     get activity() {
       const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
-      const roomTimes = [...rooms.views.values()].map((view) => view.channels.sentAtMs)
+      const roomTimes = [...rooms.values()].map((room) => room.channels.sentAtMs)
 
       return {
         datagramAtMs: Math.max(0, ...datagramTimes),

@@ -9,7 +9,7 @@ import { nowMs } from '../core/base/clock.ts'
 import type { PeerId } from '../core/base/endpoint.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
 import type { RoomConnection } from '../rooms/room-connection.ts'
-import type { WaypostClient } from '../runtime/client.ts'
+import type { Client } from '../runtime/client.ts'
 
 export interface RoomLinks {
   readonly name: string
@@ -34,7 +34,7 @@ export interface RoomLink extends LinkQuality {
 const LINK_FAILURE_CODES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
-export function ensureMeter(link: PeerLink, client: WaypostClient): void {
+export function ensureMeter(link: PeerLink, client: Client): void {
   if (link.meter !== undefined) {
     return
   }
@@ -70,12 +70,11 @@ export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
  * Durable Object that receives what the caller sends with `sendToEdge`, such as its report on these
  * links.
  */
-export function listLinksByRoom(client: WaypostClient, edgeHandler: string): RoomLinks[] {
-  // `byName` has the rooms that can be shared, apart from those that we are leaving. Of the rooms
-  // that a feature uses exclusively, we add only the groups in which a topic's subscribers meet.
-  const { byName, all } = client.rooms
-  const topicGroups = [...all].filter(({ name }) => name.startsWith(GROUP_PREFIX))
-  const connections = [...byName.values(), ...topicGroups].map(({ connection }) => connection)
+export function listLinksByRoom(client: Client, edgeHandler: string): RoomLinks[] {
+  // Of the rooms that a feature has to itself, we list only those of a topic's subscribers.
+  const connections = [...client.connections].filter(
+    ({ isCurrent, name }) => isCurrent || name.startsWith(GROUP_PREFIX),
+  )
 
   // The edge assigns us an address when it accepts our join.
   const joined = connections.filter(({ machine }) => machine.address !== undefined)
@@ -83,7 +82,7 @@ export function listLinksByRoom(client: WaypostClient, edgeHandler: string): Roo
 }
 
 export function toRoomLinks(
-  client: WaypostClient,
+  client: Client,
   connection: RoomConnection,
   edgeHandler: string,
 ): RoomLinks {

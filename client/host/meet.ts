@@ -2,15 +2,14 @@
 // Several meetings, and the application, can share the same room.
 
 import { isReservedName } from '../../protocol/core/base/names.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/rooms/client/limits.ts'
 import type { EndReason, RoomEvent, RoomEventOf } from '../../protocol/rooms/client/machine.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import type { HandleState } from '../core/api.ts'
 import { nowMs } from '../core/base/clock.ts'
 import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
-import { ActiveRoom } from '../rooms/active-room.ts'
-import { getClient, type WaypostClient } from '../runtime/client.ts'
+import { RoomConnection } from '../rooms/room-connection.ts'
+import { type Client, getClient } from '../runtime/client.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /**
@@ -32,9 +31,9 @@ export function meet(host: FeatureHost, name: string, selection?: MemberSelectio
   return selection ? meetSelected(client, name, selection) : meetEveryone(client, name)
 }
 
-function meetEveryone(client: WaypostClient, name: string): Meeting {
-  const joinedRoom = client.rooms.byName.get(name)
-  const room = joinedRoom ?? client.makeRoom(name)
+function meetEveryone(client: Client, name: string): Meeting {
+  const joinedRoom = client.findConnection(name)
+  const room = joinedRoom ?? client.createConnection(name)
   const meeting = new Meeting(client, room)
 
   if (client.isClosed) {
@@ -46,18 +45,16 @@ function meetEveryone(client: WaypostClient, name: string): Meeting {
   return meeting
 }
 
-function meetSelected(client: WaypostClient, name: string, selection: MemberSelection): Meeting {
+function meetSelected(client: Client, name: string, selection: MemberSelection): Meeting {
   // The application could join a room of any other name, and it needs a link to every member.
   if (!isReservedName(name)) {
     throw new RangeError(`meet: to select members, the name must begin with 'waypost/'`)
   }
 
-  // Unlike `client.makeRoom`, this does not list the room under its name for others to share.
-  const room = new ActiveRoom(name, client, {
-    metadata: selection.metadata ?? NO_BYTES,
+  const room = new RoomConnection(name, client, {
+    metadata: selection.metadata,
     firstJoinWithinMs: selection.joinTimeoutMs ?? JOIN_WITHIN_MS,
-    dropsLostMembers: true,
-    onConnecting() {}, // The code for direct connections can wait until a member is chosen.
+    isSelective: true,
   })
   room.keepsLinksInUse = selection.keepsLinks ?? false
   const meeting = new SelectiveMeeting(client, room, selection)
@@ -72,14 +69,14 @@ function meetSelected(client: WaypostClient, name: string, selection: MemberSele
 }
 
 /** The number of meetings that still need each room. */
-const meetingCounts = new WeakMap<ActiveRoom, number>()
+const meetingCounts = new WeakMap<RoomConnection, number>()
 
 export class Meeting {
-  protected readonly client: WaypostClient
-  protected readonly room: ActiveRoom
+  protected readonly client: Client
+  protected readonly room: RoomConnection
   #hasLeft = false
 
-  constructor(client: WaypostClient, room: ActiveRoom) {
+  constructor(client: Client, room: RoomConnection) {
     this.client = client
     this.room = room
     meetingCounts.set(room, (meetingCounts.get(room) ?? 0) + 1)
@@ -110,9 +107,9 @@ export class Meeting {
   }
 
   /** The room of the same name that the application has joined, if it has replaced ours. */
-  get #applicationRoom(): ActiveRoom | undefined {
-    const room = this.client.rooms.byName.get(this.room.name)
-    const isReplacement = room !== undefined && room !== this.room && isJoinedByApplication(room)
+  get #applicationRoom(): RoomConnection | undefined {
+    const room = this.client.findConnection(this.room.name)
+    const isReplacement = room !== this.room && room?.appRoom !== undefined
     return isReplacement ? room : undefined
   }
 
@@ -151,7 +148,7 @@ export class Meeting {
     const others = (meetingCounts.get(this.room) ?? 1) - 1
     meetingCounts.set(this.room, others)
 
-    if (others === 0 && !isJoinedByApplication(this.room)) {
+    if (others === 0 && this.room.appRoom === undefined) {
       // Leaving takes a moment, and the feature may want to close the members' links right away.
       this.room.keepsLinksInUse = false
       void this.room.leave()
@@ -163,13 +160,8 @@ export class Meeting {
   }
 
   protected findMember({ connectionId }: Endpoint): KnownMember | undefined {
-    return this.isOver ? undefined : this.room.connection.machine.roster.get(connectionId)
+    return this.isOver ? undefined : this.room.machine.roster.get(connectionId)
   }
-}
-
-/** A room has a view, with its presence and its channels, only if the application has joined it. */
-function isJoinedByApplication(room: ActiveRoom): boolean {
-  return room.view !== undefined
 }
 
 // ---- choosing the members that get a link -------------------------------------------------------
@@ -216,15 +208,15 @@ export class SelectiveMeeting extends Meeting {
   /** The members whose arrival we have passed on to the room. */
   readonly #linkedMembers = new WeakSet<KnownMember>()
 
-  constructor(client: WaypostClient, room: ActiveRoom, selection: MemberSelection) {
+  constructor(client: Client, room: RoomConnection, selection: MemberSelection) {
     super(client, room)
     this.#selection = selection
-    room.connection.setFilter({ onEvent: (event) => this.#filterEvent(event) })
+    room.setFilter({ onEvent: (event) => this.#filterEvent(event) })
   }
 
   /** Replaces the selection's `metadata`. */
   setMetadata(metadata: Uint8Array): void {
-    this.room.connection.dispatch({ kind: 'setMetadata', metadata })
+    this.room.dispatch({ kind: 'setMetadata', metadata })
   }
 
   /** Gives a member a link that the room relays, without opening a direct connection. */
@@ -251,7 +243,7 @@ export class SelectiveMeeting extends Meeting {
   }
 
   #passToRoom(event: RoomEvent): void {
-    this.room.connection.listener(event)
+    this.room.listener(event)
   }
 
   /** The feature gets no more calls once the meeting is over. */

@@ -19,7 +19,7 @@ import {
 } from '../core/base/handles.ts'
 import { oncePer } from '../core/base/once-per.ts'
 import { type CallLimits, within } from '../core/base/within.ts'
-import { getClientHandle } from '../runtime/client-handle.ts'
+import { getClientHandle } from '../runtime/client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName } from './feature-registry.ts'
 

@@ -9,7 +9,7 @@ import type { EdgeEvents } from '../core/edge/edges.ts'
 import type { EdgeInfo } from '../core/edge/requests.ts'
 import type { Extensions, LinkSample, Tracer } from '../core/extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../core/link/peer-link.ts'
-import { getClient, type WaypostClient } from '../runtime/client.ts'
+import { type Client, getClient } from '../runtime/client.ts'
 import { ensureMeter, listLinksByRoom, type RoomLinks, toRoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {
@@ -81,7 +81,7 @@ export function createReportSource(waypost: Waypost, edgeHandler: string): Repor
   }
 }
 
-function installMonitor(client: WaypostClient, watcher: ReportWatcher, edgeHandler: string): void {
+function installMonitor(client: Client, watcher: ReportWatcher, edgeHandler: string): void {
   const pathChanged = (link: PeerLink) => {
     ensureMeter(link, client)
     watcher.pathChanged(link.connectionId, getPath(link))

@@ -8,9 +8,9 @@ import { lacks } from '../../protocol/rooms/client/roster.ts'
 import type { Fields, ReadyWaypost, Room, RoomPeer } from '../core/api.ts'
 import type { Endpoint } from '../core/base/endpoint.ts'
 import { admitContent } from '../core/channels/admit-content.ts'
-import { getOpenRoom } from '../rooms/open-room.ts'
-import type { RoomView } from '../rooms/room-view.ts'
-import { getClient, type WaypostClient } from '../runtime/client.ts'
+import type { AppRoom } from '../rooms/app-room.ts'
+import { getAppRoom } from '../rooms/open-room.ts'
+import { type Client, getClient } from '../runtime/client.ts'
 
 /** Refers to one stay in a room. It does not follow a later join of the same name. */
 export interface RoomAccess {
@@ -74,47 +74,46 @@ export function getApplicationRoom(
   room: Pick<Room, 'name' | 'state' | 'signal'>,
   caller: string,
 ): ApplicationRoom {
-  const open = getOpenRoom(room, caller)
-  const client = getClient(open.waypost)
-  const view = room.state === 'closed' ? undefined : open.view
+  const appRoom = getAppRoom(room, caller)
+  const client = getClient(appRoom.waypost)
+  const joined = room.state !== 'closed' && appRoom.isJoined ? appRoom : undefined
 
-  return Object.assign(createRoomAccess(client, room.name, view), { signal: room.signal })
+  return Object.assign(createRoomAccess(client, room.name, joined), { signal: room.signal })
 }
 
-/** `view` holds the members and listeners that the application sees. A closed room has none. */
+/** `room` is undefined if the application has closed it. */
 export function createRoomAccess(
-  client: WaypostClient,
+  client: Client,
   name: string,
-  view: RoomView | undefined,
+  room: AppRoom | undefined,
 ): RoomAccess {
-  const getMachine = () =>
-    view?.state === 'closed' ? undefined : view?.activeRoom.connection.machine
+  const getMachine = () => (room?.state === 'closed' ? undefined : room?.connection.machine)
 
   return {
     name,
     waypost: client.api,
     get members() {
-      return view?.members.current ?? []
+      return room?.members.current ?? []
     },
     findSender: ({ id, connectionId }) => {
       // A peer can have several tabs open, and only some of them may be among the members.
-      const member = view?.members.current.find((other) => other.connectionId === connectionId)
+      const member = room?.members.current.find((other) => other.connectionId === connectionId)
       return member?.id === id && !lacks(member, DENIED.send) ? member : undefined
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
-    password: view?.activeRoom.password,
+    password: room?.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
-    exclude: (isExcluded) => view?.exclude(isExcluded),
+    exclude: (isExcluded) => room?.exclude(isExcluded),
     emitFrom: (member, emit) => {
-      if (view !== undefined) {
+      if (room !== undefined) {
         // Like `afterJoin`, `admitContent` waits for the member's join. It also checks its right.
         const countDrop = () => client.dropped('not-allowed')
-        admitContent(view, member, emit, countDrop)
+        admitContent(room, member, emit, countDrop)
       }
     },
     emitAbout: (member, emit) => {
-      if (view !== undefined) {
-        afterJoin(view, member, emit)
+      if (room !== undefined) {
+        afterJoin(room, member, emit)
       }
     },
   }
@@ -125,11 +124,11 @@ export function createRoomAccess(
  * hidden. The callback waits in the same queue as the member's messages, like an empty message.
  */
 function afterJoin(
-  view: RoomView,
+  room: AppRoom,
   member: Endpoint,
   callback: (peer: RoomPeer<Fields>) => void,
 ): void {
-  view.admit({
+  room.admit({
     from: member,
     size: 0,
     waitsForJoinEvent: true,

@@ -8,10 +8,10 @@ import { rejectAndCount } from '../core/channels/messages.ts'
 import type { MessageParties, RouterPort } from '../core/extensions.ts'
 import type { Handling } from '../core/link/handling.ts'
 import { BLOCKED_PREFIX } from '../rooms/blocked-peers.ts'
-import type { WaypostClient } from '../runtime/client.ts'
-import { decodeOrReject, isForClientChannel } from '../runtime/incoming.ts'
+import type { Client } from '../runtime/client.ts'
+import { decodeOrReject, isForClientChannel } from '../runtime/client.ts'
 
-export function createRouterPort(client: WaypostClient): RouterPort {
+export function createRouterPort(client: Client): RouterPort {
   const { sender, channels } = client
 
   return {
@@ -31,7 +31,7 @@ export function createRouterPort(client: WaypostClient): RouterPort {
 
 /** Decodes a message and passes it to its channel. `handling` learns whether it was accepted. */
 function deliver(
-  client: WaypostClient,
+  client: Client,
   { from, to }: MessageParties,
   data: Uint8Array,
   via: Via,
@@ -52,7 +52,7 @@ function deliver(
   }
 }
 
-async function isBlockedInAnyTab({ parts, links }: WaypostClient, peer: PeerId): Promise<boolean> {
+async function isBlockedInAnyTab({ parts, links }: Client, peer: PeerId): Promise<boolean> {
   // Only a persistent identity has other tabs. They record whom they block in the shared storage.
   const sharedStorage = parts.isPersistent ? parts.storage : undefined
   if (sharedStorage === undefined) {

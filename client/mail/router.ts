@@ -48,7 +48,7 @@ export async function preload(waypost: Waypost): Promise<void> {
   const handle = getClientHandle(waypost, 'openMail')
   const { auth, identity } = handle.options
   const isPersistent = Boolean(auth) || identity !== undefined
-  if (!isPersistent || !isOnDevice() || handle.client !== undefined) {
+  if (!isPersistent || !isOnDevice() || handle.isAttached) {
     return
   }
 

@@ -5,11 +5,11 @@ import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { ClientParts } from '../core/client-parts.ts'
 import type { ClientFeatures } from '../core/extensions.ts'
 import type { Links } from '../core/link/links.ts'
-import type { RoomRegistry } from './room-registry.ts'
+import type { AppRoom } from './app-room.ts'
 
 /**
- * Each storage key consists of this prefix and the id of a blocked peer. client/startup/user-checks.ts
- * reads the keys back when the client starts.
+ * Each storage key consists of this prefix and the id of a blocked peer.
+ * ../startup/user-checks.ts reads the keys back when the client starts.
  */
 export const BLOCKED_PREFIX = 'blocked/'
 
@@ -17,7 +17,7 @@ interface BlockingClient {
   readonly parts: ClientParts
   readonly links: Links
   readonly features: ClientFeatures | undefined
-  readonly rooms: RoomRegistry
+  readonly joinedRooms: readonly AppRoom[]
 }
 
 /** Implements `waypost.block()`, which also unblocks. */
@@ -36,7 +36,7 @@ export async function setBlockedAndSave(
 
 /** Hides a peer from all rooms and documents, or shows it again. This stores nothing. */
 export function applyBlocked(
-  { links, rooms, features }: BlockingClient,
+  { links, joinedRooms, features }: BlockingClient,
   peerId: string,
   isBlocked: boolean,
 ): void {
@@ -59,8 +59,8 @@ export function applyBlocked(
     }
   }
 
-  for (const view of rooms.views.values()) {
-    view.refilter()
+  for (const room of joinedRooms) {
+    room.refilter()
   }
 
   features?.extensions.onBlockChange?.()

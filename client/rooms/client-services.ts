@@ -1,12 +1,10 @@
 // What the parts of a room need from the client that it belongs to (../runtime/client.ts).
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
-import type { Endpoint } from '../core/base/endpoint.ts'
-import type { MessageLog } from '../core/channels/owner.ts'
+import type { ChannelClient } from '../core/channels/owner.ts'
 import type { ClientParts } from '../core/client-parts.ts'
 import type { ClientFeatures, Tracer } from '../core/extensions.ts'
 import type { Links } from '../core/link/links.ts'
-import type { PeerStream } from '../core/streams/stream.ts'
 
 export interface ClientServices {
   /** The client's identity, cryptography and edges. */
@@ -18,14 +16,9 @@ export interface ClientServices {
 }
 
 /** What the application's channels need in addition, in a room or outside of one. */
-export interface SenderServices extends ClientServices {
+export interface ChannelServices extends ClientServices, ChannelClient {
   readonly features: ClientFeatures | undefined
   readonly roomTracer: Tracer | undefined
-  readonly messageLog: MessageLog | undefined
-  openStream(endpoint: Endpoint): Promise<PeerStream>
-}
-
-export interface ViewServices extends SenderServices {
   /**
    * Numbers the client's presence updates and unreliable frames. It is not reset when we join a
    * room again, because members may still remember a number from our earlier stay.

@@ -1,5 +1,5 @@
 // Who is in a room, as the application sees it: `room.peers`, `room.self` and `room.host`.
-// room-view.ts keeps them up to date.
+// app-room.ts keeps them up to date.
 
 import { isServerUser } from '../../protocol/core/access/server-user.ts'
 import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
@@ -29,13 +29,12 @@ import { belongsTo, type Endpoint, parseRecipient, toContact } from '../core/bas
 import type { SharedResource } from '../core/base/handles.ts'
 import { mergePresence } from '../core/base/presence.ts'
 import type { IncomingItem } from '../core/channels/admit-content.ts'
-import type { Links } from '../core/link/links.ts'
-import type { ViewServices } from './client-services.ts'
+import type { ChannelServices } from './client-services.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** The room's view (room-view.ts). */
+/** The application's room (app-room.ts). */
 interface MembersRoom {
-  readonly client: ViewServices
+  readonly client: ChannelServices
   readonly connection: RoomConnection
   readonly shared: SharedResource<RoomEvents<Fields>>
   readonly state: HandleState
@@ -63,14 +62,14 @@ export interface MemberEntry {
  * `leave` event. Its entry outlasts both, until its last messages have been delivered.
  */
 export class MemberList {
-  readonly #links: Links
+  readonly #client: ChannelServices
   readonly #membership: MembershipMachine<IncomingItem>
   /** By connection id. The listed ones are in the order of their `join` events. */
   readonly #entries = new Map<string, MemberEntry>()
   #cachedPeers: readonly RoomPeer<Fields>[] | undefined
 
-  constructor(links: Links, membership: MembershipMachine<IncomingItem>) {
-    this.#links = links
+  constructor(client: ChannelServices, membership: MembershipMachine<IncomingItem>) {
+    this.#client = client
     this.#membership = membership
   }
 
@@ -112,7 +111,7 @@ export class MemberList {
 
   /** A member without a socket can still be reached directly, or through another member. */
   isReachable(member: KnownMember): boolean {
-    const link = this.#links.findByEndpoint(member)
+    const link = this.#client.links.findByEndpoint(member)
     const hasSocket = member.attendance === 'present'
     const isForwardedByMember = link?.hasConfirmedCircuit === true
 
@@ -193,7 +192,7 @@ export class MemberList {
   }
 
   #findVia(member: KnownMember): Via | undefined {
-    const link = this.#links.findByEndpoint(member)
+    const link = this.#client.links.findByEndpoint(member)
 
     // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
     // unreachable in that case.

@@ -12,16 +12,25 @@ import { concat } from '../../protocol/core/base/formats/bytes.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { PROOF_BYTES, passwordTag, prove } from '../../protocol/core/crypto/password-proofs.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
-import type { RoomEvent } from '../../protocol/rooms/client/machine.ts'
+import type { RoomClientInput, RoomEvent } from '../../protocol/rooms/client/machine.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { nowMs } from '../core/base/clock.ts'
 import { requireSubtle } from '../core/base/platform.ts'
 import type { ClientServices } from './client-services.ts'
-import type { EventFilter, RoomConnection } from './room-connection.ts'
+
+/** What the filter needs from the room's connection (room-connection.ts). */
+export interface FilteredConnection {
+  readonly name: string
+  readonly network: string
+  setPasswordTag(tag: string): void
+  setFilter(filter: PasswordFilter): void
+  dispatch(input: RoomClientInput): void
+  listener(event: RoomEvent): void
+}
 
 interface ProtectedRoom {
   readonly password: string
-  readonly connection: RoomConnection
+  readonly connection: FilteredConnection
 }
 
 /** Derives the password's key, and prepares a connection that has not been started yet. */
@@ -43,14 +52,14 @@ export async function protectRoom(
   return filter
 }
 
-export class PasswordFilter implements EventFilter {
+export class PasswordFilter {
   readonly #visible = new WeakSet<KnownMember>()
-  readonly #connection: RoomConnection
+  readonly #connection: FilteredConnection
   readonly #owner: ClientServices
   readonly #key: Uint8Array
   readonly #keyDerivedAtMs = nowMs()
 
-  constructor(connection: RoomConnection, owner: ClientServices, key: Uint8Array) {
+  constructor(connection: FilteredConnection, owner: ClientServices, key: Uint8Array) {
     this.#connection = connection
     this.#owner = owner
     this.#key = key

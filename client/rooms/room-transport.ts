@@ -3,10 +3,10 @@
 //
 // An incoming message takes these steps, whichever way it has come:
 //
-// 1. The view (room-view.ts) holds it until the edge has listed its sender.
+// 1. The room (app-room.ts) holds it until the edge has listed its sender.
 // 2. A frame is checked and decrypted. The sender's presence, if the message has it, is reported.
 // 3. The sender's inbox holds it until its turn.
-// 4. The view holds it until the application has had the sender's `join`, and then delivers it.
+// 4. The room holds it until the application has had the sender's `join`, and then delivers it.
 
 import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { interruptedError, WaypostError } from '../../protocol/core/base/errors.ts'
@@ -52,7 +52,7 @@ import type { IncomingItem } from '../core/channels/admit-content.ts'
 import { type ReceivedMessage, readMessage, rejectAndCount } from '../core/channels/messages.ts'
 import { type Handling, UNACKNOWLEDGED } from '../core/link/handling.ts'
 import { type LinkSendOptions, sendAbortedError } from '../core/link/send-options.ts'
-import type { ClientServices, ViewServices } from './client-services.ts'
+import type { ChannelServices, ClientServices } from './client-services.ts'
 import type { MemberList } from './members.ts'
 import type { RoomConnection } from './room-connection.ts'
 
@@ -82,7 +82,7 @@ const LONG_WAIT_MS = 10_000
 export type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
 export type VersionedPresence = Pick<PresenceUpdate, 'version' | 'presence'>
 
-/** What the transport needs from the room's view. room-view.ts describes these members. */
+/** What the transport needs from the application's room. app-room.ts describes these members. */
 interface TransportRoom {
   readonly name: string
   readonly connection: RoomConnection
@@ -118,7 +118,7 @@ interface Sender {
 
 export class RoomTransport {
   readonly #room: TransportRoom
-  readonly #client: ViewServices
+  readonly #client: ChannelServices
   readonly #origin: Origin
   readonly #keys: RoomKeys<KnownMember>
   readonly #outbox: Outbox<KnownMember>
@@ -145,7 +145,7 @@ export class RoomTransport {
   /** The version of our newest presence that the edge has been given. */
   #publishedVersion = 0
 
-  constructor(room: TransportRoom, client: ViewServices, stay: number) {
+  constructor(room: TransportRoom, client: ChannelServices, stay: number) {
     const { suite, identity, failures } = client.parts
     const { connection } = room
 

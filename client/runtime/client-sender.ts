@@ -4,7 +4,6 @@
 // With the feature `mail`, its router chooses how a reliable message travels. Everything else goes
 // over the link to a peer in one of our rooms.
 
-import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { MailOptions, To, Via } from '../core/api.ts'
@@ -25,42 +24,29 @@ import {
   ROUTER_OPTIONS,
 } from '../core/extensions.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
-import type { PeerStream } from '../core/streams/stream.ts'
-import type { SenderServices } from '../rooms/client-services.ts'
-import type { RoomRegistry } from '../rooms/room-registry.ts'
+import type { ChannelServices } from '../rooms/client-services.ts'
+import type { RoomConnection } from '../rooms/room-connection.ts'
 
 const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`
 
 /** What sending needs from the client (client.ts). */
-interface SendingClient extends SenderServices {
+interface SendingClient extends ChannelServices {
   readonly isClosed: boolean
   readonly closedError: WaypostError | undefined
-  readonly rooms: RoomRegistry
-}
-
-/** The client as the application holds it (client-handle.ts). */
-interface SendingHandle {
+  readonly connections: ReadonlySet<RoomConnection>
   readonly shared: ChannelOwner['shared']
-  readonly features: ReadonlyMap<string, unknown>
-  readonly client: SendingClient | undefined
+  readonly enabledFeatures: ReadonlyMap<string, unknown>
 }
 
 export class ClientSender implements ChannelOwner {
   readonly room = NO_ROOM
   readonly extraOptions = ROUTER_OPTIONS
-  readonly #handle: SendingHandle
+  readonly shared: ChannelOwner['shared']
+  readonly client: SendingClient
 
-  constructor(handle: SendingHandle) {
-    this.#handle = handle
-  }
-
-  get shared(): ChannelOwner['shared'] {
-    return this.#handle.shared
-  }
-
-  /** The channels make their calls only once the client is ready. */
-  get #client(): SendingClient {
-    return this.#handle.client as SendingClient
+  constructor(client: SendingClient) {
+    this.shared = client.shared
+    this.client = client
   }
 
   /**
@@ -77,7 +63,7 @@ export class ClientSender implements ChannelOwner {
     }
 
     const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
-    const hasMail = this.#handle.features.has('mail')
+    const hasMail = this.client.enabledFeatures.has('mail')
     if (mailOption !== undefined && !hasMail) {
       throw missingFeatureError(`send: ${mailOption}`, 'mail')
     }
@@ -115,18 +101,18 @@ export class ClientSender implements ChannelOwner {
 
   /** Throws if nothing may be sent to this recipient. */
   assertMaySend(to?: To): void {
-    if (this.#client.closedError) {
-      throw this.#client.closedError
+    if (this.client.closedError) {
+      throw this.client.closedError
     }
 
     // This throws if the recipient's user has a new key that is not approved yet.
-    this.#client.features?.extensions.checkKey?.(to)
+    this.client.features?.extensions.checkKey?.(to)
 
     // To send outside a room, our user needs the right named `mail`, whichever features we use.
     // Only rooms tell us our rights, so we check in each room that we share with the recipient.
-    for (const room of this.#client.rooms.byName.values()) {
-      if (to && room.members.some((member) => belongsTo(member, to))) {
-        room.connection.machine.roster.requireRight(this.#client.parts.identity, 'mail')
+    for (const room of this.client.connections) {
+      if (to && room.isCurrent && room.members.some((member) => belongsTo(member, to))) {
+        room.machine.roster.requireRight(this.client.parts.identity, 'mail')
       }
     }
   }
@@ -139,7 +125,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
   findLink(to: To): PeerLink | undefined {
-    return this.#findVisibleLink(to, (peer) => this.#client.links.findByPeer(peer))
+    return this.#findVisibleLink(to, (peer) => this.client.links.findByPeer(peer))
   }
 
   /**
@@ -148,7 +134,7 @@ export class ClientSender implements ChannelOwner {
    */
   checkAndFindLink(to: To, callName: string): PeerLink | undefined {
     return this.#findVisibleLink(to, (peer) =>
-      this.#client.links.findRecipient(peer, callName, adviceForUserId),
+      this.client.links.findRecipient(peer, callName, adviceForUserId),
     )
   }
 
@@ -165,7 +151,7 @@ export class ClientSender implements ChannelOwner {
 
     // `hasRelay` is false once we no longer share a room or another route with that endpoint.
     const namedLink = connectionId
-      ? this.#client.links.findByEndpoint({ id: peer, connectionId })
+      ? this.client.links.findByEndpoint({ id: peer, connectionId })
       : undefined
     const link = namedLink?.hasRelay ? namedLink : findByPeer(peer)
 
@@ -177,7 +163,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the peer id of the user's most recent link. */
   #findPeerOfUser(user: To): PeerId | undefined {
-    const links = [...this.#client.links.all.values()]
+    const links = [...this.client.links.all.values()]
     return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
   }
 
@@ -193,27 +179,15 @@ export class ClientSender implements ChannelOwner {
 
   /** The callback through which features observe each `send()`, once a feature is open. */
   get onSend(): ChannelOwner['onSend'] {
-    return this.#handle.client?.features?.onSend
+    return this.client.features?.onSend
   }
 
   get isClosed(): boolean {
-    return this.#handle.client?.isClosed ?? false
-  }
-
-  openStream(endpoint: Endpoint): Promise<PeerStream> {
-    return this.#client.openStream(endpoint)
-  }
-
-  get messageLog(): ChannelOwner['messageLog'] {
-    return this.#client.messageLog
-  }
-
-  dropped(reason: DropReason): void {
-    this.#client.dropped(reason)
+    return this.client.isClosed
   }
 
   get #router(): MessageRouter | undefined {
-    return this.#handle.client?.features?.extensions.messageRouter
+    return this.client.features?.extensions.messageRouter
   }
 }
 

@@ -17,7 +17,7 @@ import { checkOptions } from '../core/base/options.ts'
 import type { ClientReport } from '../core/base/status-report.ts'
 import type { MessageLog, Reception } from '../core/channels/owner.ts'
 import { NO_ROOM } from '../core/link/send-options.ts'
-import type { WaypostClient } from './client.ts'
+import type { Client } from './client.ts'
 
 const POLL_MS = 1_000
 
@@ -27,7 +27,7 @@ type Log = (text: string, ...value: [unknown?]) => void
 // biome-ignore lint/suspicious/noConsole: the application has asked for this output
 const printToConsole: Log = (line, ...value) => console.log('%s', line, ...value)
 
-export function startDebugLog(client: WaypostClient, options: DebugOptions): void {
+export function startDebugLog(client: Client, options: DebugOptions): void {
   checkOptions('createClient: debug', options, ['values', 'log'])
 
   const { values = false, log: print = printToConsole } = options
@@ -126,7 +126,7 @@ function describeIssue(issue: Issue | undefined): string {
 
 // ---- the client's state -------------------------------------------------------------------------
 
-function logChanges(client: WaypostClient, log: Log): void {
+function logChanges(client: Client, log: Log): void {
   let printed = new Map<string, string>()
   const update = () => {
     const facts = new Map(listFacts(client))
@@ -160,8 +160,8 @@ function logChanges(client: WaypostClient, log: Log): void {
 /**
  * Describes the client's state. A subject, such as one room, keeps its name while its fact changes.
  */
-function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: string]> {
-  const { api, rooms, parts } = client
+function* listFacts(client: Client): Iterable<[subject: string, fact: string]> {
+  const { api, parts } = client
   const status = api.status()
   const { online, transport } = status
   const report = status.report as ClientReport
@@ -173,7 +173,7 @@ function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: str
   yield [`edge ${report.edge}`, `${edgeState}${formatProblem(edgeProblem)}`]
 
   for (const { name, state, peers } of report.rooms) {
-    const problem = rooms.byName.get(name)?.connection.disconnectCause
+    const problem = client.findConnection(name)?.disconnectCause
     yield [`room '${name}'`, `${state}, peers: ${peers}${formatProblem(problem)}`]
   }
 

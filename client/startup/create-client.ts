@@ -1,11 +1,11 @@
 // Implements `createClient()`. Its static imports are all the code that a chat needs for its first
-// message. It returns a handle at once (runtime/client-handle.ts), whose client starts in these steps:
+// message. It returns at once, and the client (../runtime/client.ts) then starts in these steps:
 //
 // 1. Start the downloads that the options need.
 // 2. With the option `auth`, find out who is logged in (login.ts).
-// 3. Open the identity, and create the client (start-client.ts).
+// 3. Open the identity, and attach it to the client (start-client.ts).
 //
-// Until the client exists, a temporary failure starts them afresh.
+// Until then, a temporary failure starts them afresh.
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import type { ClientOptions, LoggedInWaypost, ReadyWaypost, Waypost } from '../core/api.ts'
@@ -22,8 +22,7 @@ import { loadIdentities, openParts } from '../core/client-parts.ts'
 import { openSuite } from '../core/identity/open-suite.ts'
 import { sendFirstRequestOfPage } from '../core/login/login-request.ts'
 import type { LoginSession } from '../core/login/login-session.ts'
-import type { WaypostClient } from '../runtime/client.ts'
-import { ClientHandle, enableFeature } from '../runtime/client-handle.ts'
+import { Client, enableFeature } from '../runtime/client.ts'
 import { loadBuiltIns, startClient } from './start-client.ts'
 
 export { CLIENT_OPTIONS, LOGIN_OPTIONS } from '../core/client-options.ts'
@@ -52,7 +51,7 @@ export function createClient(options: ClientOptions): Waypost {
   }
 
   checkHandleOptions(options)
-  return new ClientHandle(options, keepStarting).api
+  return new Client(options, keepStarting).api
 }
 
 /** Throws at once if an option is invalid. An idle client checks most values when it starts. */
@@ -60,52 +59,52 @@ export function createAndStart(options: ClientOptions): Waypost {
   checkPlatform()
   parseOptions(options)
 
-  const handle = new ClientHandle(options, keepStarting)
-  handle.start()
-  return handle.api
+  const client = new Client(options, keepStarting)
+  client.start()
+  return client.api
 }
 
-function keepStarting(handle: ClientHandle): Promise<WaypostClient> {
-  const attempt = () => startOnce(handle)
+function keepStarting(client: Client): Promise<Client> {
+  const attempt = () => startOnce(client)
 
-  return keepTrying(attempt, handle.api.signal, (error) => {
-    if (handle.client !== undefined) {
+  return keepTrying(attempt, client.api.signal, (error) => {
+    if (client.isAttached) {
       throw error
     }
 
-    handle.shared.setFailure(error)
+    client.shared.setFailure(error)
   })
 }
 
 /** Everything that is ready or under way before we know which identity to open. */
 interface Startup extends ParsedOptions {
-  readonly handle: ClientHandle
+  readonly client: Client
   readonly downloads: ReturnType<typeof loadForOptions>
 }
 
-async function startOnce(handle: ClientHandle): Promise<WaypostClient> {
+async function startOnce(client: Client): Promise<Client> {
   checkPlatform()
-  const parsed = parseOptions(handle.options)
+  const parsed = parseOptions(client.options)
 
-  // The application's timeout and signal close the handle, which then aborts its own signal.
-  const { signal } = handle.api
-  const { timeoutMs: _, ...options } = { ...handle.options, signal }
+  // The application's timeout and signal close the client, which then aborts its own signal.
+  const { signal } = client.api
+  const { timeoutMs: _, ...options } = { ...client.options, signal }
 
   // The login's request travels while everything else goes on.
   if (options.auth) {
-    handle.loginRequest = sendFirstRequestOfPage(options.auth, options)
+    client.loginRequest = sendFirstRequestOfPage(options.auth, options)
   }
 
-  // A document that the application opens right away can show its stored copy before there is a
-  // client. Loading and running more code would slow that down.
+  // A document that the application opens right away can show its stored copy before the client
+  // is attached. Loading and running more code would slow that down.
   await Promise.resolve()
-  await orAborted(handle.urgentWork, signal)
+  await orAborted(client.urgentWork, signal)
 
   // `openClient` awaits the downloads, unless the login fails first.
   const downloads = loadForOptions(options)
   downloads.catch(() => {})
 
-  const startup = { ...parsed, handle, downloads }
+  const startup = { ...parsed, client, downloads }
   if (!options.auth) {
     return openClient(startup, options)
   }
@@ -114,7 +113,7 @@ async function startOnce(handle: ClientHandle): Promise<WaypostClient> {
 
   // The login adds the user's `network`, `identity` and `token` to the options, and then has us
   // continue.
-  return startWithLogin(options, handle.loginRequest, (userOptions, login) =>
+  return startWithLogin(options, client.loginRequest, (userOptions, login) =>
     openClient(startup, userOptions, login),
   )
 }
@@ -140,21 +139,21 @@ async function loadTokenFactory(token: NonNullable<ClientOptions['token']>) {
 }
 
 async function openClient(
-  { handle, urls, settings, downloads }: Startup,
+  { client, urls, settings, downloads }: Startup,
   options: ClientOptions,
   login?: LoginSession,
-): Promise<WaypostClient> {
-  const { signal } = handle.api
+): Promise<Client> {
+  const { signal } = client.api
   const { builtIns, createTokens } = await orAborted(withDownloadTimeout(downloads), signal)
 
   // The application may have opened a document since.
-  await orAborted(handle.urgentWork, signal)
+  await orAborted(client.urgentWork, signal)
 
   // A login session provides its own network and tokens.
   const { network } = login ?? settings
   const tokens = login ?? createTokens?.()
   const connectAgain = (overrides: object) =>
-    startSecondClient(handle, { ...options, ...overrides })
+    startSecondClient(client, { ...options, ...overrides })
   const parts = await openParts(
     options.identity,
     { ...settings, network, tokens, connectAgain, login },
@@ -162,7 +161,7 @@ async function openClient(
   )
 
   try {
-    return await startClient(handle, parts, urls, builtIns)
+    return await startClient(client, parts, urls, builtIns)
   } catch (problem) {
     tokens?.close()
 
@@ -174,12 +173,12 @@ async function openClient(
 
 /** Starts the client of a user's next identity. That has a mailbox if the first one has. */
 function startSecondClient(
-  first: ClientHandle,
+  first: Client,
   { signal: _, ...options }: ClientOptions,
 ): Promise<ReadyWaypost> {
-  const { api } = new ClientHandle(options, startOnce)
+  const { api } = new Client(options, startOnce)
 
-  const openMail = first.features.get('mail')
+  const openMail = first.enabledFeatures.get('mail')
   if (openMail !== undefined) {
     enableFeature(api, 'mail', openMail)
   }

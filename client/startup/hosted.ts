@@ -18,8 +18,7 @@ import { rootFromSecret } from '../core/identity/identity-secret.ts'
 import { loadIdentity } from '../core/identity/load-identity.ts'
 import type { OpenIdentity } from '../core/identity/open-identity.ts'
 import { openSuite } from '../core/identity/open-suite.ts'
-import type { WaypostClient } from '../runtime/client.ts'
-import { ClientHandle } from '../runtime/client-handle.ts'
+import { Client } from '../runtime/client.ts'
 import { attachClient, loadBuiltIns } from './start-client.ts'
 
 // server/member/ needs these to implement `Rows` on top of the Durable Object's storage.
@@ -43,11 +42,11 @@ export interface HostedOptions {
 
 /** The client starts when its `ready` is awaited, and tries only once. */
 export function createHostedClient(options: HostedOptions): Waypost {
-  const start = (handle: ClientHandle) => startHosted(handle, options)
-  return new ClientHandle({ edge: options.edge.href }, start).api
+  const start = (client: Client) => startHosted(client, options)
+  return new Client({ edge: options.edge.href }, start).api
 }
 
-async function startHosted(handle: ClientHandle, options: HostedOptions): Promise<WaypostClient> {
+async function startHosted(client: Client, options: HostedOptions): Promise<Client> {
   const { edge, network, rows, secret, replace, fetch, sockets } = options
 
   // A client normally runs a timer to notice that its computer has slept, which cannot happen here.
@@ -71,7 +70,7 @@ async function startHosted(handle: ClientHandle, options: HostedOptions): Promis
   const builtIns = await loadBuiltIns({ mayHaveUser: true })
 
   // Unlike `startClient`, this starts no reports about the quality of the client's connections.
-  return attachClient(handle, { ...parts, edges, iceServers: undefined }, builtIns)
+  return attachClient(client, { ...parts, edges, iceServers: undefined }, builtIns)
 }
 
 async function openIdentity(secret: Uint8Array, rows: Rows): Promise<OpenIdentity> {

@@ -27,8 +27,7 @@ import {
   sendFirstRequest,
 } from '../core/login/login-request.ts'
 import { LoginSession, requireSecret, signedOutError } from '../core/login/login-session.ts'
-import type { WaypostClient } from '../runtime/client.ts'
-import { getClientHandle } from '../runtime/client-handle.ts'
+import type { Client } from '../runtime/client.ts'
 
 interface LoginOptions extends ClientOptions {
   /** The folder in which identities are stored. `waypost/node` sets it. */
@@ -39,14 +38,14 @@ interface LoginOptions extends ClientOptions {
  * Opens the client once the user is known. Its options have `network`, `identity` and `token`, but
  * no `auth`.
  */
-type OpenClient = (options: ClientOptions, login: LoginSession) => Promise<WaypostClient>
+type OpenClient = (options: ClientOptions, login: LoginSession) => Promise<Client>
 
 /** `sentRequest` is the first request to the handler, if the caller has already sent it. */
 export async function startWithLogin(
   loginOptions: LoginOptions,
   sentRequest: FirstRequest | undefined,
   open: OpenClient,
-): Promise<WaypostClient> {
+): Promise<Client> {
   checkLoginOptions(loginOptions)
   const {
     auth,
@@ -197,7 +196,7 @@ async function logIn(
 }
 
 /** Closes the client when its login ends, and keeps track of the device's last user. */
-function followLogin(client: WaypostClient, session: LoginSession, lastUser: LastUser): void {
+function followLogin(client: Client, session: LoginSession, lastUser: LastUser): void {
   const { failures } = client.parts
   lastUser.set(formatUser(session), failures.reporter('remembering the user'))
 
@@ -291,7 +290,7 @@ function checkServerHasNoSecret({ issuesSecrets }: LoginGrant): void {
 // for a new grant when `backend.revoke()` reaches one of its sockets. A user who has been refused
 // may have no socket left, so the client then keeps one in a waiting room.
 
-function followAccess(client: WaypostClient, session: LoginSession): void {
+function followAccess(client: Client, session: LoginSession): void {
   const { edges, failures } = client.parts
   let previousGrant = session.grant
   /** Our latest stay in the waiting room, which is aborted once it is over. */
@@ -328,7 +327,7 @@ function followAccess(client: WaypostClient, session: LoginSession): void {
   })
 }
 
-async function stayInWaitingRoom(client: WaypostClient, stay: AbortController): Promise<void> {
+async function stayInWaitingRoom(client: Client, stay: AbortController): Promise<void> {
   const isWanted = () => !stay.signal.aborted && !client.isClosed
   const { enterWaitingRoom } = await loadCode(() => import('../host/waiting-room.ts'), {
     retryWhile: isWanted,
@@ -357,7 +356,7 @@ type Claims = LoginGrant['claims']
 const CLAIMS_KEY = 'login/claims'
 
 /** Resolves once `waypost.claims` is set. Only an offline start waits for anything. */
-async function followClaims(client: WaypostClient, session: LoginSession): Promise<void> {
+async function followClaims(client: Client, session: LoginSession): Promise<void> {
   const { api, parts } = client
   const storage = parts.storage as Storage // A user's identity is always persistent.
   const reportFailure = parts.failures.reporter("keeping the user's claims")
@@ -375,9 +374,7 @@ async function followClaims(client: WaypostClient, session: LoginSession): Promi
     const stored = await readClaims(storage)
     if (stored === undefined && session.grant === undefined) {
       const askHandler = () => session.request({ action: 'connect' })
-      await keepTrying(askHandler, api.signal, (error) =>
-        getClientHandle(api, 'auth').shared.setFailure(error),
-      )
+      await keepTrying(askHandler, api.signal, (error) => client.shared.setFailure(error))
     }
 
     claims = stored ?? undefined

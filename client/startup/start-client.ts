@@ -1,4 +1,4 @@
-// Creates a client from its parts, and opens its features. The application chooses most of those by
+// Gives a client its parts, and opens its features. The application chooses most of those by
 // importing them. The built-ins follow from the client's options instead.
 
 import type { ClientOptions, DebugOptions, ReadyWaypost } from '../core/api.ts'
@@ -8,19 +8,18 @@ import type { ClientParts, LocalParts } from '../core/client-parts.ts'
 import { loadRequestCode as loadHttpRequestCode } from '../core/edge/edge.ts'
 import { Edges } from '../core/edge/edges.ts'
 import { checkedIceServers } from '../core/webrtc/ice-servers.ts'
-import { getClient, WaypostClient } from '../runtime/client.ts'
-import type { ClientHandle } from '../runtime/client-handle.ts'
+import { type Client, getClient } from '../runtime/client.ts'
 
 /** On a slow phone, the code for reports would otherwise compete with the first messages. */
 const REPORTS_DELAY_MS = 1_500
 
 /** `open` is missing if its feature has been deleted from the repository. */
 interface BuiltIn {
-  /** Called before the client is created. Throws if the edges' addresses are not acceptable. */
+  /** Called before the client is attached. Throws if the edges' addresses are not acceptable. */
   checkEdges?(urls: readonly URL[]): void
   open?(waypost: ReadyWaypost): unknown
   /** With a persistent identity, `ready` waits for this after all features have opened. */
-  finishStartup?(client: WaypostClient, signal: AbortSignal): Promise<void>
+  finishStartup?(client: Client, signal: AbortSignal): Promise<void>
 }
 
 interface Needs {
@@ -54,12 +53,12 @@ async function loadDebugLog(options: DebugOptions): Promise<BuiltIn> {
 
 /** Resolves when the client is ready. */
 export async function startClient(
-  handle: ClientHandle,
+  client: Client,
   parts: LocalParts,
   urls: readonly URL[],
   builtIns: readonly BuiltIn[],
-): Promise<WaypostClient> {
-  const { options, api } = handle
+): Promise<Client> {
+  const { options, api } = client
   for (const builtIn of builtIns) {
     builtIn.checkEdges?.(urls)
   }
@@ -68,28 +67,30 @@ export async function startClient(
   api.signal.throwIfAborted()
 
   const edges = new Edges(urls, parts)
-  return attachClient(handle, { ...parts, edges, iceServers }, builtIns, startBackgroundWork)
+  return attachClient(client, { ...parts, edges, iceServers }, builtIns, startBackgroundWork)
 }
 
-/** Creates the handle's client, opens its features, and resolves when it is ready. */
+/** Gives the client its parts, opens its features, and resolves when it is ready. */
 export async function attachClient(
-  handle: ClientHandle,
+  client: Client,
   parts: ClientParts,
   builtIns: readonly BuiltIn[],
-  onCreated?: (client: WaypostClient) => void,
-): Promise<WaypostClient> {
-  const { api } = handle
-  const client = new WaypostClient(parts, handle, async () => {
+  onAttached?: (client: Client) => void,
+): Promise<Client> {
+  const { api } = client
+  client.attach(parts, async () => {
     const userChecks = await loadUserChecks()
     userChecks.open?.(api)
   })
 
-  const featuresOpened = handle.attach(client, () => {
-    for (const builtIn of builtIns) {
-      builtIn.open?.(api)
-    }
-  })
-  onCreated?.(client)
+  // A feature that is enabled from now on opens by itself.
+  const openers = [...client.enabledFeatures.values()]
+  for (const builtIn of builtIns) {
+    builtIn.open?.(api)
+  }
+
+  const featuresOpened = Promise.all(openers.map((open) => open(api)))
+  onAttached?.(client)
 
   // A stored identity must restore its blocked peers, and enrol at the edge, before it is used.
   const checks = parts.isPersistent ? builtIns : []
@@ -106,7 +107,7 @@ export async function attachClient(
  * code that the client needs to recover from an outage, because the site may be unreachable by
  * then.
  */
-function startBackgroundWork(client: WaypostClient): void {
+function startBackgroundWork(client: Client): void {
   const { edges, failures } = client.parts
   const options = { retryWhile: () => !client.isClosed }
 

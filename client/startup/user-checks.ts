@@ -7,12 +7,12 @@ import { orAborted } from '../../protocol/core/base/promises.ts'
 import type { Edges } from '../core/edge/edges.ts'
 import type { Storage } from '../core/identity/storage.ts'
 import { applyBlocked, BLOCKED_PREFIX } from '../rooms/blocked-peers.ts'
-import type { WaypostClient } from '../runtime/client.ts'
+import type { Client } from '../runtime/client.ts'
 
 export { getUsers as open } from '../features/users/index.ts'
 
 /** Resolves when the client is ready. Closes the client if that fails. */
-export async function finishStartup(client: WaypostClient, signal: AbortSignal): Promise<void> {
+export async function finishStartup(client: Client, signal: AbortSignal): Promise<void> {
   const { lifecycle, edges } = client.parts
   const storage = client.parts.storage as Storage // A persistent identity always has one.
 
@@ -32,7 +32,7 @@ export async function finishStartup(client: WaypostClient, signal: AbortSignal):
 }
 
 /** Blocks the peers that this identity has blocked in earlier sessions. */
-async function restoreBlocked(client: WaypostClient, storage: Storage): Promise<void> {
+async function restoreBlocked(client: Client, storage: Storage): Promise<void> {
   for (const [key] of await storage.list(BLOCKED_PREFIX)) {
     applyBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
   }

@@ -48,12 +48,11 @@ const PEER_LINK: Resources = [{ '#machine': LINK, '#secure': ['#openingBytes'] }
 
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
-  { rooms: ['#leaving'] },
-  { 'rooms.views.*': [{ channels: CHANNELS, transport: ROOM_TRANSPORT, '#machine': MEMBERSHIP }] },
-  { 'rooms.all.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
+  { 'rooms.*': [{ channels: CHANNELS, transport: ROOM_TRANSPORT, '#machine': MEMBERSHIP }] },
+  { 'connections.*': ['#leaving', '#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'links.backlog': ['#entries', '#bytes'] },
   { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },
 ]
 
-export const CLOSED_CLIENT: Resources = [{ rooms: ['byName', 'views', 'all'] }, { links: ['all'] }]
+export const CLOSED_CLIENT: Resources = ['rooms', 'connections', { links: ['all'] }]

@@ -3,12 +3,12 @@
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../client/core/base/endpoint.ts'
 import { createRouterPort } from '../../client/host/router-port.ts'
-import type { WaypostClient } from '../../client/runtime/client.ts'
+import type { Client } from '../../client/runtime/client.ts'
 
 it('does not call a peer unblocked if the list of blocked peers cannot be read', async () => {
   const failure = new Error('the disk has failed')
   const storage = { get: () => Promise.reject(failure) }
-  const client = { parts: { isPersistent: true, storage } } as unknown as WaypostClient
+  const client = { parts: { isPersistent: true, storage } } as unknown as Client
 
   await expect(createRouterPort(client).isBlocked('eve' as PeerId)).rejects.toBe(failure)
 })

@@ -2,7 +2,7 @@
 
 export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'The fuzzed decoders are built from it, or it only calls formats that are fuzzed.': [
-    'client/runtime/incoming.ts',
+    'client/runtime/client.ts',
     'client/core/link/secure-carriers.ts',
     'client/rooms/room-transport.ts',
     'client/experimental/dag/messenger.ts',

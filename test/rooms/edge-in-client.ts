@@ -20,7 +20,7 @@ export class EdgeInClient {
   readonly #deliver: (event: RoomEvent) => void
 
   constructor(member: Member) {
-    const { connection } = clientOf(member).rooms.byName.get(member.room.name)!
+    const connection = clientOf(member).findConnection(member.room.name)!
     const passwordFilter = fieldOf(connection, '#filter') as EventFilter | undefined
 
     this.connection = connection

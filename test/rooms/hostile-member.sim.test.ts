@@ -32,7 +32,7 @@ const OTHER_BUFFERS_MIB = 4
 const STAY = { room: 'lobby', stay: 1 }
 
 const linkOf = (from: Member, to: Member) => clientOf(from).links.findRecipient(to.id, 'send')!
-const transportOf = (member: Member) => clientOf(member).rooms.views.get('lobby')!.transport
+const transportOf = (member: Member) => clientOf(member).findRoom('lobby')!.transport
 const encodeForRoom = (body: RoomMessageBody) => encode(ROOM_MESSAGE, { ...STAY, body })
 
 /** The size of all buffers in this process. The second collection ends the work of the first. */

@@ -29,7 +29,7 @@ export interface IncomingItem {
   reject(reason: Rejection): void
 }
 
-/** The parts of a room's view that know who is a member. */
+/** The parts of the application's room that know who is a member. */
 export interface AdmittingRoom {
   readonly members: { readonly current: readonly Endpoint[] }
   admit(item: IncomingItem): void

@@ -245,7 +245,7 @@ export class Channels<From extends Contact> {
    */
   #encodeAndTransmit(message: ContentMessage, options: OwnerSendOptions): Promise<Via> {
     const { kind, channel, id } = message
-    const { room, tracer, messageLog } = this.owner
+    const { room, tracer, client } = this.owner
     const bytes = encodeMessage(room, message)
     checkSize(kind === 'request' ? 'request' : 'send', bytes, options)
 
@@ -261,7 +261,7 @@ export class Channels<From extends Contact> {
         : loadCompression().then((code) => code.sendCompressed(bytes, options, queue, transmit))
 
     tracer?.traceMessage(message, bytes.length, sending)
-    messageLog?.sent({ ...message, room, to: options.to, size: bytes.length }, sending)
+    client.messageLog?.sent({ ...message, room, to: options.to, size: bytes.length }, sending)
     return sending
   }
 
@@ -282,7 +282,7 @@ export class Channels<From extends Contact> {
       case 'cancel':
         return this.requests.onCancel(message)
       default:
-        return rejectAndCount(this.owner, message, 'invalid')
+        return rejectAndCount(this.owner.client, message, 'invalid')
     }
   }
 
@@ -307,7 +307,7 @@ export class Channels<From extends Contact> {
       this.requests.forget(message)
     }
 
-    rejectAndCount(this.owner, message, reason)
+    rejectAndCount(this.owner.client, message, reason)
 
     if (reason === 'overloaded') {
       this.owner.onOverflow?.(message)

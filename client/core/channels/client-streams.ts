@@ -49,8 +49,8 @@ export interface StreamsClient {
   readonly links: Links
   readonly features: ClientFeatures | undefined
   readonly channels: StreamChannels<Contact>
-  /** The application's rooms, by name. */
-  readonly rooms: { readonly views: ReadonlyMap<string, RoomReceiver> }
+  /** Finds a room that the application has joined. */
+  findRoom(name: string): RoomReceiver | undefined
   /** The receivers of streams by label. Streams with other labels are refused. */
   readonly streamHandlers: Map<string, StreamHandler>
   dropped(reason: DropReason): void
@@ -154,7 +154,7 @@ export class ClientStreams {
   }
 
   #withdrawUnlessBack(link: PeerLink, room: string): void {
-    const members = this.#client.rooms.views.get(room)?.members.current ?? []
+    const members = this.#client.findRoom(room)?.members.current ?? []
     if (members.some(({ connectionId }) => connectionId === link.connectionId)) {
       return
     }
@@ -340,7 +340,7 @@ export class ClientStreams {
 
   #routeToRoom(incoming: IncomingStream, from: PeerLink): void {
     const { stream } = incoming
-    const room = this.#client.rooms.views.get(incoming.room)
+    const room = this.#client.findRoom(incoming.room)
     if (room === undefined) {
       return stream.refuse('not-a-member')
     }

@@ -334,7 +334,7 @@ export class NamedChannel<From extends Contact> {
     result: SchemaResult,
   ): void {
     const isBuffered = waiting.bufferedBytes !== undefined
-    this.#channels.owner.messageLog?.received(waiting.message, {
+    this.#channels.owner.client.messageLog?.received(waiting.message, {
       hasListener: this.#hasListener(),
       issues: result.issues,
     })

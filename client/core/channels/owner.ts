@@ -62,6 +62,11 @@ interface EveryOwner {
   findEndpoint(to: To): Endpoint
   /** Throws if our user lacks the right to send, or the recipient's new key awaits approval. */
   assertMaySend(to: To | undefined): void
+  readonly client: ChannelClient
+}
+
+/** What channels ask of the client itself, whichever owner they have. */
+export interface ChannelClient {
   openStream(endpoint: Endpoint): Promise<PeerStream>
   /** Counts a discarded message for `status()`. */
   dropped(reason: DropReason): void

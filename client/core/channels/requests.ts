@@ -117,11 +117,11 @@ export class Requests {
   onReply(reply: ReceivedMessage<ReplyMessage>): void {
     const { endpoint, requestNumber, hasFailed, value, handling } = reply
     handling.finish()
-    this.#owner.messageLog?.received(reply)
+    this.#owner.client.messageLog?.received(reply)
 
     const request = this.#outgoing.get(requestNumber)
     if (request === undefined || endpointKey(request.endpoint) !== endpointKey(endpoint)) {
-      return this.#owner.dropped('stale')
+      return this.#owner.client.dropped('stale')
     }
 
     if (hasFailed) {
@@ -203,17 +203,17 @@ export class Requests {
    * maximum timeout that a link allows.
    */
   #send(to: Endpoint, body: ReplyMessage | Cancel): void {
-    const { room, messageLog } = this.#owner
+    const { room, client } = this.#owner
     const bytes = encodeMessage(room, body)
     checkSize('reply', bytes) // Only a reply can be too large.
 
     const sending = this.#transmit(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
     if (body.kind === 'reply') {
-      messageLog?.sent({ ...body, room, to, size: bytes.length }, sending)
+      client.messageLog?.sent({ ...body, room, to, size: bytes.length }, sending)
     }
 
     // If the peer is gone, the request has already ended on its side.
-    sending.catch(() => this.#owner.dropped('no-such-member'))
+    sending.catch(() => this.#owner.client.dropped('no-such-member'))
   }
 
   // ---- ending requests in both directions -------------------------------------------------------

@@ -43,7 +43,7 @@ export type IncomingStream = StreamWithHeader & ({ readonly kind: 'stream' } | O
 /** The room or client to which the channel belongs. */
 export type TransferOwner = Pick<
   ChannelOwner,
-  'room' | 'listEveryone' | 'findEndpoint' | 'assertMaySend' | 'openStream'
+  'room' | 'listEveryone' | 'findEndpoint' | 'assertMaySend' | 'client'
 >
 
 /** Implements `channel.open()`. Resolves when the peer has accepted the stream. */
@@ -112,7 +112,7 @@ export async function openWithHeader(
   const header = encodeHeader(owner.room, channel, offer)
 
   // This may have to load the code for streams. Meanwhile, the peer can leave or lose its access.
-  const stream = await owner.openStream(endpoint)
+  const stream = await owner.client.openStream(endpoint)
   stream.bindToRoom(owner.room, { isFile: offer !== undefined })
   abortIfRecipientChanged(owner, endpoint, stream)
   stream.applyCallLimits(limits)

@@ -105,7 +105,7 @@ export async function openMailHistory<
   >
 > {
   checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-  if (!getClientHandle(waypost, 'openMailHistory').features.has('mail')) {
+  if (!getClientHandle(waypost, 'openMailHistory').enabledFeatures.has('mail')) {
     throw missingFeatureError('openMailHistory', 'mail')
   }
 

@@ -74,8 +74,10 @@ export class PrivateChannels {
       findEndpoint: (to) => this.#findEndpoint(to),
       // The only right that private routes need is `mail`, which was checked when they were opened.
       assertMaySend: () => {},
-      openStream: () => Promise.reject(new TypeError('private routes have no streams')),
-      dropped: context.host.report.dropped,
+      client: {
+        openStream: () => Promise.reject(new TypeError('private routes have no streams')),
+        dropped: context.host.report.dropped,
+      },
     })
 
     context.closed.addEventListener('abort', () => this.#channels.close(context.closed.reason))

@@ -538,7 +538,7 @@ export class ApplicationDocument {
     } catch (error) {
       // We have no feature host to report to, because that is part of the code which may be
       // missing. A client that has closed ignores the report.
-      handle.client?.parts.failures.reporter('documents: syncing in the background')(error)
+      handle.parts?.failures.reporter('documents: syncing in the background')(error)
     }
   }
 

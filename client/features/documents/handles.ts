@@ -10,8 +10,8 @@ import {
   type CallOptions,
   checkOptions,
   delayClose,
+  getAppRoom,
   getOpenHandle,
-  getOpenRoom,
   type Handle,
   loadCode,
   mergePresence,
@@ -70,7 +70,7 @@ export function createRoomDocument<Presence extends object>(
   room: Room<Presence>,
   options: DocumentOptions,
 ): RoomDocument<Presence> {
-  const { waypost, name, password } = getOpenRoom(room, 'openDocument')
+  const { waypost, name, password } = getAppRoom(room, 'openDocument')
   const settings = checkSettings('openDocument', options, OPTION_NAMES)
   const target = { room: name, password }
   const { source, lifetime } = addHandle(waypost, target, target, settings)

@@ -10,9 +10,9 @@ import {
   enableFeature,
   extendCore,
   getApplicationRoom,
+  getAppRoom,
   getFeatureHost,
   getOpenHandle,
-  getOpenRoom,
   getRooms,
   OpenHandle,
   oncePer,
@@ -54,7 +54,7 @@ const getCalls = oncePer((waypost: Waypost) => new Calls(getFeatureHost(waypost,
 export function openCall<Presence extends object = DeclaredPresence>(
   room: Room<Presence>,
 ): RoomCall<Presence> {
-  const { waypost, name, shared } = getOpenRoom(room, 'openCall')
+  const { waypost, name, shared } = getAppRoom(room, 'openCall')
   if (hasWebRtc()) {
     // This slows down bulk transfers, so that they do not delay a call.
     enableConnections(waypost)

@@ -14,13 +14,7 @@ import {
 } from 'react'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import {
-  ClientHandle,
-  delayClientUntil,
-  isOnDevice,
-  oncePer,
-  openTabChannel,
-} from '../../host/index.ts'
+import { Client, delayClientUntil, isOnDevice, oncePer, openTabChannel } from '../../host/index.ts'
 import { type ClientOptions, createClient, type Status, type Waypost } from '../../index.ts'
 import { type CachedHandle, type HandleRequest, isInUse, retryClosed } from './cached-handle.ts'
 import { useCachedHandle } from './use-handle.ts'
@@ -145,8 +139,8 @@ function openClient(getLatest: GetLatest, previous: Waypost | undefined): Waypos
 
 /** Returns a client that stays `loading` until it is closed, even if its `ready` is awaited. */
 function createIdleClient(edge: Options['edge']): Waypost {
-  const neverStart = ({ api }: ClientHandle) => orAborted(new Promise<never>(() => {}), api.signal)
-  return new ClientHandle({ edge }, neverStart).api
+  const neverStart = ({ api }: Client) => orAborted(new Promise<never>(() => {}), api.signal)
+  return new Client({ edge }, neverStart).api
 }
 
 /** True if the user's identity has been replaced, or another user has logged in. */

@@ -1,5 +1,5 @@
 // The inputs and effects of the machine that tracks a room's members and presence (machine.ts). Its
-// host is client/rooms/room-view.ts.
+// host is client/rooms/app-room.ts.
 //
 // A member has *arrived* when the edge's roster lists it. It is announced to the application, with
 // `join`, once its presence is known. Until then its messages are held. `Message` is the host's

@@ -231,7 +231,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
     )
 
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
-  getClient(spectator).rooms.byName.get(stage.name)?.connection.machine.roster.access.clear()
+  getClient(spectator).findConnection(stage.name)?.machine.roster.access.clear()
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   seats.channel('chat').on('message', (text) => `got ${text}`)
   expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')

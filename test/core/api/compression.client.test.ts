@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { getOpenRoom } from '../../../client/rooms/open-room.ts'
+import { getAppRoom } from '../../../client/rooms/open-room.ts'
 import { getClient } from '../../../client/runtime/client.ts'
 import { Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
@@ -100,7 +100,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
       [ada.name, 'log', new Uint8Array(16), hostile, undefined, true],
       'message',
     )
-    const sending = getOpenRoom(ada, 'test').send(bytes, { to })
+    const sending = getAppRoom(ada, 'test').send(bytes, { to })
     expect(await codeOf(sending)).toBe('declined')
   }
 

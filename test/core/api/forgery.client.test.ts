@@ -27,7 +27,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
     throw new Error('the room is too small')
   }
 
-  const { connection } = getClient(bob).rooms.byName.get(name)!
+  const connection = getClient(bob).findConnection(name)!
   const { listener, machine } = connection
   const adaAtBob = machine.roster.get(ada.connectionId)!
   const forgeries = () => getClient(bob).drops.of('signature')
@@ -125,7 +125,8 @@ it("offers no file to a peer that is given the recipient's connection id while t
     const opening = openStream(endpoint)
     links.end(links.findByEndpoint(endpoint)!)
 
-    const { connection, members } = client.rooms.byName.get(name)!
+    const connection = client.findConnection(name)!
+    const { members } = connection
     const member = members.find(({ id }) => id === eve.id)!
     connection.listener({ kind: 'arrived', member: { ...member, connectionId: bob.connectionId } })
 

@@ -104,7 +104,7 @@ describe('the signal of a request’s listener', () => {
     'keeps a cancelled request from being delivered, unless another peer cancelled it (%s)',
     async (how) => {
       const { ada, bob, name, clients } = await pair()
-      const { channels } = getClient(clients[1]).rooms.views.get(name)!
+      const { channels } = getClient(clients[1]).findRoom(name)!
       const receive = vi.spyOn(channels, 'receive').mockImplementation(() => {})
       const [abort, to] = [new AbortController(), ada.peers[0]!]
       void codeOf(ada.channel('quiz').request('old', { to, signal: abort.signal }))

@@ -62,10 +62,10 @@ async function tagOf(room: string): Promise<string> {
 async function intrude(waypost: ReadyWaypost, name: string): Promise<ReadyRoom> {
   const tag = await tagOf(name)
   const client = getClient(waypost)
-  const makeRoom = client.makeRoom.bind(client)
-  client.makeRoom = (_, options) => {
-    const room = makeRoom(name, options)
-    room.connection.setPasswordTag(tag)
+  const createConnection = client.createConnection.bind(client)
+  client.createConnection = (_, options) => {
+    const room = createConnection(name, options)
+    room.setPasswordTag(tag)
     return room
   }
 
@@ -134,7 +134,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const name = newRoom()
     const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(members[0]!.room, ['Bob'])
-    const [bob] = getClient(members[0]!.waypost).rooms.byName.get(name)!.members
+    const [bob] = getClient(members[0]!.waypost).findConnection(name)!.members
     const eve = await attack(name, bob!.credentials)
 
     const cy = await enter(name, 'Cy')
@@ -200,7 +200,8 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const inbox = inboxOf(bob.room)
 
     const { session, connectionId } = getClient(bob.waypost).parts.identity
-    const { connection, members } = getClient(ada).rooms.byName.get(lobby)!
+    const connection = getClient(ada).findConnection(lobby)!
+    const { members } = connection
     connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
 
     const room = await ada.room(name, { password }).ready
@@ -273,10 +274,12 @@ it('a meeting leaves its room only when neither the application nor another meet
   guest.leave()
   first.leave()
   first.leave()
-  expect([...getClient(ada).rooms.byName.keys()]).toEqual([shared, hidden])
+  expect(
+    [...getClient(ada).connections].filter(({ isCurrent }) => isCurrent).map(({ name }) => name),
+  ).toEqual([shared, hidden])
 
   second.leave()
-  expect([...getClient(ada).rooms.all].map(({ name }) => name)).toEqual([shared])
+  expect([...getClient(ada).connections].map(({ name }) => name)).toEqual([shared])
 })
 
 it('a message that arrives just before its sender appears in a room is delivered, unless it is large', async () => {

@@ -224,7 +224,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
     },
   })
 
-  const { connection } = [...getClient(ada).rooms.all].find((each) => each.name === group)!
+  const connection = [...getClient(ada).connections].find((each) => each.name === group)!
   const { roster } = connection.machine
   const setAccess = roster.setAccess.bind(roster)
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
@@ -254,7 +254,7 @@ it("does not take a peer for a user when the edge lists the user's key under tha
 
   // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's
   // connection id.
-  const { machine, listener } = getClient(ada).rooms.byName.get(name)!.connection
+  const { machine, listener } = getClient(ada).findConnection(name)!
   const [{ session }, { bytes: peer }] = [
     getClient(eve).parts.identity,
     getClient(bob).parts.identity,

@@ -270,7 +270,7 @@ it("withdraws nothing if a member gets a removed device revoked under Eve's sess
 
   // On its next join, Mallory's modified client tells the edge that it awaits this endpoint.
   const { session } = team.sdk.getClient(eve.waypost).parts.identity
-  const room = team.sdk.getClient(phone.waypost).rooms.views.get('vault')
+  const room = team.sdk.getClient(phone.waypost).findRoom('vault')
   const forged = { peer: removedPeer, session, credentials: new Uint8Array() }
   Object.assign(room?.connection.machine.roster ?? {}, { missing: () => [forged] })
   phone.device.goOffline()

@@ -10,7 +10,7 @@
 //    departed peers.
 // 6. All clients close, and must leave no timer, listener or connection behind.
 
-import type { WaypostClient } from '../../../client/runtime/client.ts'
+import type { Client as ProductClient } from '../../../client/runtime/client.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -579,7 +579,7 @@ export class Schedule implements Stage {
 
     const peers = memberships.flatMap(({ isOpen, room }) => (isOpen && room ? room.peers : []))
     const peerCount = new Set(peers.map(({ connectionId }) => connectionId)).size
-    const { links } = this.#product.getClient(waypost) as WaypostClient
+    const { links } = this.#product.getClient(waypost) as ProductClient
     const all = [...links.all.values()]
     const members = all.filter(({ isInAppRoom }) => isInAppRoom)
     const unused = all.filter((link) => !link.hasRelay && !links.isHeld(link))

@@ -82,7 +82,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
 }
 
 function seesInDocumentRoom(peer: ReadyWaypost, other: ReadyWaypost): boolean {
-  return [...getClient(peer).rooms.all].some(
+  return [...getClient(peer).connections].some(
     ({ name, members }) =>
       name.startsWith(DOCUMENT_SCOPE) && members.some(({ id }) => id === other.id),
   )

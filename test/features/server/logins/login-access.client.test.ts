@@ -45,7 +45,7 @@ async function openRefusedPage(userId?: string) {
 }
 
 function getWaitingRoom(waypost: ReadyWaypost) {
-  const rooms = [...getClient(waypost).rooms.all]
+  const rooms = [...getClient(waypost).connections]
   return rooms.find(({ name }) => name.startsWith('waypost/waiting/'))
 }
 

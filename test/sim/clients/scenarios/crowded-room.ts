@@ -3,7 +3,7 @@
 // an uplink of 5 Mbit/s, and is 5 to 72 ms away from the edge. Computation takes no time.
 
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
-import type { WaypostClient } from '../../../../client/runtime/client.ts'
+import type { Client } from '../../../../client/runtime/client.ts'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import type { LongRun, LongRunResult } from '../../../support/long-run.ts'
 import {
@@ -233,10 +233,9 @@ export class CrowdedRoom {
     member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
 
     const room = await member.waypost.room<Cursor>('hall', { presence: { name, x: 0 } }).ready
-    const { rooms } = this.#product.getClient(member.waypost) as WaypostClient
-    const active = rooms.byName.get(room.name)
+    const client = this.#product.getClient(member.waypost) as Client
     member.room = room
-    member.sinceMs = active?.connection.machine.firstSinceMs ?? 0
+    member.sinceMs = client.findConnection(room.name)?.machine.firstSinceMs ?? 0
 
     room.on('missed', () => this.missedEvents++)
     room.on('update', ({ presence }) => {

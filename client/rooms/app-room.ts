@@ -1,35 +1,73 @@
-// The application's side of a room. It decides which members the application sees, lets only their
-// messages through, and emits `missed` when some are lost.
+// A room as the application sees it: its members, their presence, the host and the channels. It
+// exists from the first call of `waypost.room()` (open-room.ts), and joins once the client is ready.
+//
+// It finds the recipients of what the channels send, which room-transport.ts then carries. It lets
+// only the messages of visible members through, and emits `missed` when some are lost.
 //
 // This is the host of the membership machine (protocol/rooms/membership/machine.ts), which
 // decides when to emit `join`, `update` and `leave`, and when to send our presence.
 
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { encode } from '../../protocol/core/base/formats/basic-codecs.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { encodeMessage, isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { DENIED, type Rejection } from '../../protocol/core/wire/frame-registry.ts'
 import type { RoomEvent, RoomEventOf } from '../../protocol/rooms/client/machine.ts'
 import { type Departure, type KnownMember, lacks } from '../../protocol/rooms/client/roster.ts'
+import { ROOM_CREDENTIALS } from '../../protocol/rooms/delivery/frames.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
 } from '../../protocol/rooms/membership/machine.ts'
-import type { Fields, HandleState, Room, RoomEvents, RoomPeer } from '../core/api.ts'
+import type {
+  Fields,
+  HandleState,
+  Room,
+  RoomEvents,
+  RoomPeer,
+  To,
+  Via,
+  Waypost,
+} from '../core/api.ts'
 import { nowMs } from '../core/base/clock.ts'
-import type { Endpoint } from '../core/base/endpoint.ts'
-import type { SharedResource } from '../core/base/handles.ts'
+import {
+  adviceForUserId,
+  belongsTo,
+  describeRecipient,
+  type Endpoint,
+  parseRecipient,
+} from '../core/base/endpoint.ts'
+import { type OpenHandle, SharedResource, type Starter } from '../core/base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../core/base/machine-runner.ts'
 import type { IncomingItem } from '../core/channels/admit-content.ts'
-import type { Channels } from '../core/channels/channels.ts'
-import { type ReceivedMessage, rejectAndCount } from '../core/channels/messages.ts'
-import type { ActiveRoom, ApplicationView } from './active-room.ts'
-import type { ViewServices } from './client-services.ts'
+import { Channels } from '../core/channels/channels.ts'
+import { type ReceivedMessage, readMessage, rejectAndCount } from '../core/channels/messages.ts'
+import type { ChannelOwner, OwnerSendOptions } from '../core/channels/owner.ts'
+import { firstSuccess } from '../core/channels/recipients.ts'
+import type { Tracer } from '../core/extensions.ts'
+import { createHandling } from '../core/link/handling.ts'
+import { rejectionError } from '../core/link/send-options.ts'
+import type { ChannelServices } from './client-services.ts'
 import { HostTracker, type MemberEntry, MemberList, OwnMember } from './members.ts'
-import type { RoomConnection } from './room-connection.ts'
-import { RoomTransport, type VersionedPresence } from './room-transport.ts'
+import type { RoomConnection, RoomConnectionOptions } from './room-connection.ts'
+import { RoomTransport, type TimedOptions, type VersionedPresence } from './room-transport.ts'
 
-/** What the application has had since before the client was ready (open-room.ts). */
-type ApplicationParts = Pick<RoomView, 'shared' | 'channels'>
+/** Like a change of `state`, each of these also causes a `change` event. */
+export const CHANGE_EVENTS = ['join', 'leave', 'update', 'presence', 'host'] as const
+const ROOM_EVENTS = [...CHANGE_EVENTS, 'change', 'missed', 'unapproved'] as const
+
+/** What joining needs from the client (../runtime/client.ts). */
+export interface JoiningClient extends ChannelServices, Starter {
+  readonly api: Waypost
+  readonly scope: Pick<OpenHandle, 'follow'>
+  readonly rooms: Map<string, AppRoom>
+  /** Returns a number that is higher than that of any earlier join. */
+  nextStay(): number
+  createConnection(name: string, options: RoomConnectionOptions): RoomConnection
+}
 
 /**
  * - `visible`: the application sees the member.
@@ -42,20 +80,25 @@ type Standing = 'visible' | 'blocked' | 'excluded'
 type Input = MembershipInput<IncomingItem>
 type Effect = MembershipEffect<IncomingItem>
 
-export class RoomView implements ApplicationView {
+export class AppRoom implements ChannelOwner {
+  readonly client: JoiningClient
+  readonly waypost: Waypost
   readonly name: string
-  /** Joins and leaves the room, and calls this view with the events of `connection`. */
-  readonly activeRoom: ActiveRoom
-  readonly connection: RoomConnection
-  /** Passes state and events to the `Room` objects that the application holds. */
+  /** The same as `name`, for the channels. */
+  readonly room: string
+  readonly password: string | undefined
+  /** Passes the room's state and events to all of its handles. */
   readonly shared: SharedResource<RoomEvents<Fields>>
+  readonly channels: Channels<RoomPeer<Fields>>
 
   readonly self: OwnMember
-  /** Only the visible members. `activeRoom.members` has all, whatever their standing. */
+  /** Only the visible members. `connection.members` has all, whatever their standing. */
   readonly members: MemberList
   readonly hostTracker: HostTracker
-  readonly channels: Channels<RoomPeer<Fields>>
-  readonly transport: RoomTransport
+
+  // `#join` sets these two once the client is ready. The channels make no calls before that.
+  connection!: RoomConnection
+  transport!: RoomTransport
 
   /** The application sees `shared.state` instead, which changes after this. */
   state: HandleState = 'loading'
@@ -65,7 +108,6 @@ export class RoomView implements ApplicationView {
    */
   unapproved: Room['unapproved'] = []
 
-  readonly client: ViewServices
   readonly #machine = new MembershipMachine<IncomingItem>()
   readonly #runner = new MachineRunner<Input, Effect>(this.#machine, (effect) =>
     this.#perform(effect),
@@ -79,32 +121,50 @@ export class RoomView implements ApplicationView {
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
   #hasUnreportedGap = false
 
-  /** `stay` tells this join from the client's others. */
-  constructor(
-    activeRoom: ActiveRoom,
-    client: ViewServices,
-    { shared, channels }: ApplicationParts,
-    presence: Fields,
-    stay: number,
-  ) {
-    const { name, connection } = activeRoom
-    this.name = name
-    this.activeRoom = activeRoom
-    this.connection = connection
+  constructor(client: JoiningClient, name: string, presence: Fields, password: string | undefined) {
     this.client = client
-    this.shared = shared
-    this.channels = channels
+    this.waypost = client.api
+    this.name = name
+    this.room = name
+    this.password = password
 
+    const release = () => {
+      client.rooms.delete(name)
+      return this.close()
+    }
+
+    this.shared = new SharedResource(`the room '${name}'`, ROOM_EVENTS, release, client)
+    this.channels = new Channels(this)
     this.self = new OwnMember(this)
-    this.members = new MemberList(client.links, this.#machine)
+    this.members = new MemberList(client, this.#machine)
     this.hostTracker = new HostTracker(this)
-    this.transport = new RoomTransport(this, client, stay)
-
     this.self.changePresence(presence)
 
+    client.rooms.set(name, this)
+    this.shared.startAfter(client.scope, () => this.#join())
+  }
+
+  // ---- joining ----------------------------------------------------------------------------------
+
+  /** True from the start of the join, which waits for the client, until we begin to leave. */
+  get isJoined(): boolean {
+    return this.connection?.isCurrent === true
+  }
+
+  #join(): void {
+    const { client, name, password } = this
+    const stay = client.nextStay()
+    const { credentials: endpoint } = client.parts.identity.connectionKey
+    const credentials = encode(ROOM_CREDENTIALS, { endpoint, stay, passwordProof: NO_BYTES })
+
+    this.connection = client.createConnection(name, { credentials, password })
+    this.transport = new RoomTransport(this, client, stay)
+
     // If we have entered, and lack only some members' presence, a timeout need not fail the join.
-    shared.timeoutError = (timeoutMs = 0) =>
-      this.state === 'online' ? void this.#becomeReady() : activeRoom.timeoutError(timeoutMs)
+    this.shared.timeoutError = (timeoutMs = 0) =>
+      this.state === 'online' ? void this.#becomeReady() : this.connection.timeoutError(timeoutMs)
+
+    this.connection.start(this)
   }
 
   /** The members that were here before us are listed, or we have stopped waiting for them. */
@@ -112,10 +172,6 @@ export class RoomView implements ApplicationView {
     if (this.state !== 'closed') {
       this.shared.setState(this.state, undefined, true)
     }
-  }
-
-  onJoinFailed(error: WaypostError): void {
-    this.shared.setFailure(error)
   }
 
   // ---- what the room's connection reports -------------------------------------------------------
@@ -242,7 +298,7 @@ export class RoomView implements ApplicationView {
 
   /** Call this when the standing of any member may have changed. */
   refilter(): void {
-    for (const member of this.activeRoom.members) {
+    for (const member of this.connection.members) {
       const standing = this.#standingOf(member)
       if (standing === 'excluded') {
         this.client.links.findByEndpoint(member)?.withdraw(this.name)
@@ -353,6 +409,198 @@ export class RoomView implements ApplicationView {
     }
   }
 
+  // ---- sending ----------------------------------------------------------------------------------
+
+  async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
+    this.#throwIfClosed()
+
+    const timedOptions = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    if (to !== undefined && this.findOwnEndpoint(to)) {
+      const sending = this.#sendToSelf(bytes, timedOptions)
+
+      // The sender of an unreliable message never learns that it was rejected.
+      return options.reliable === false ? sending.catch(() => 'direct') : sending
+    }
+
+    if (options.reliable === false) {
+      return this.#sendUnreliable(bytes, to)
+    }
+
+    if (to === undefined) {
+      return this.#sendReliable(bytes, timedOptions)
+    }
+
+    // The message goes to all endpoints that `to` names, and the first confirmation is enough.
+    const sends = this.#requireRecipients(to).map((member) =>
+      this.#sendReliable(bytes, timedOptions, member),
+    )
+    return firstSuccess(sends)
+  }
+
+  /** Sends to one member, or to everyone if there is no `recipient`. */
+  async #sendReliable(
+    message: Uint8Array,
+    options: OwnerSendOptions & TimedOptions,
+    recipient?: KnownMember,
+  ): Promise<Via> {
+    const { transport, members, self } = this
+    const recipients = recipient === undefined ? members.current : [recipient]
+    const { bytes, confirm } = self.attachPresence(
+      message,
+      recipients,
+      options.priority ?? 'normal',
+    )
+
+    let sending: Promise<Via>
+    if (recipient === undefined) {
+      sending = transport.broadcast(bytes, options)
+    } else if (options.isUnordered) {
+      sending = transport.sendUnordered(recipient, bytes, options)
+    } else {
+      sending = transport.sendTo(recipient, bytes, options)
+    }
+
+    const via = await sending
+    confirm()
+    return via
+  }
+
+  /** Passes a message to our own channels, as if it had arrived over a direct link. */
+  async #sendToSelf(bytes: Uint8Array, options: TimedOptions): Promise<Via> {
+    // Listeners must not run before the call that sends to them has returned.
+    await Promise.resolve()
+    this.#throwIfClosed()
+
+    const { transport, self } = this
+    const outcome = Promise.withResolvers<Via>()
+    const cancelDeadline = transport.setSendDeadline(options, outcome.reject)
+
+    // The receiving channel accepts or refuses the message, and that verdict settles the send.
+    const onVerdict = (rejection?: Rejection) =>
+      rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct')
+    const onFinished = () => {} // No link is involved, so there is no flow control to update.
+    const handling = createHandling(onVerdict, onFinished)
+
+    const message = readMessage(self.endpoint, bytes, 'direct', handling)
+    if (message === undefined) {
+      handling.reject('invalid')
+    } else {
+      this.channels.receive({
+        ...message,
+        from: { ...self.snapshot, state: 'connected', via: 'direct' },
+      })
+    }
+
+    return outcome.promise.finally(cancelDeadline)
+  }
+
+  /** Sends without acknowledgements. Returns the route to the first recipient. */
+  #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
+    const { client, members, transport } = this
+    const endpoints = to === undefined ? members.current : this.#requireRecipients(to)
+
+    if (to === undefined) {
+      // The machine sends it as often as the room's rate limit allows.
+      this.#dispatch({
+        kind: 'sendUnreliable',
+        data: bytes,
+        otherSenders: this.#countOtherSenders(),
+      })
+    } else {
+      for (const endpoint of endpoints) {
+        transport.sendDatagram(endpoint, bytes)
+      }
+    }
+
+    const [first] = endpoints
+    const firstLink = first && client.links.findByEndpoint(first)
+    return firstLink?.via ?? 'relay'
+  }
+
+  // ---- finding recipients -----------------------------------------------------------------------
+
+  /** Returns our own endpoint if `to` names this very tab. */
+  findOwnEndpoint(to: To): Endpoint | undefined {
+    const { endpoint } = this.self
+    const isOwnTab = parseRecipient(to).connectionId === endpoint.connectionId
+    return isOwnTab && belongsTo(endpoint, to) ? endpoint : undefined
+  }
+
+  /** Returns all other members, or undefined if we do not know them at the moment. */
+  listEveryone(): readonly Endpoint[] | undefined {
+    this.#throwIfClosed()
+
+    // While we are reconnecting, an empty list does not mean that the room is empty.
+    const { current } = this.members
+    const knowsMembers = current.length > 0 || this.state === 'online'
+    return knowsMembers ? current : undefined
+  }
+
+  /** Returns the most active of the members that `to` names. Throws if there are none. */
+  findEndpoint(to: To): Endpoint {
+    return this.members.mostActive(this.#requireRecipients(to))
+  }
+
+  #requireRecipients(to: To): readonly KnownMember[] {
+    this.#throwIfClosed()
+
+    const recipients = this.members.find(to)
+    if (recipients.length === 0) {
+      throw this.#notInRoomError(to)
+    }
+
+    return recipients
+  }
+
+  #notInRoomError(to: To): WaypostError {
+    const isForOneTab = Boolean(parseRecipient(to).connectionId)
+    const includesUs = isForOneTab
+      ? this.findOwnEndpoint(to) !== undefined
+      : belongsTo(this.self.endpoint, to)
+    if (includesUs) {
+      return new WaypostError('peer-unreachable', '`to` names nobody in the room but this tab', {
+        hint: 'A tab can send itself only messages and requests, with `to: room.self`.',
+      })
+    }
+
+    const mayBeUserId = typeof to === 'string' && !isPeerId(to)
+    return new WaypostError(
+      'peer-unreachable',
+      `${describeRecipient(to)} is not in the room '${this.name}'`,
+      mayBeUserId ? { hint: adviceForUserId(to) } : {},
+    )
+  }
+
+  // ---- permissions and reports ------------------------------------------------------------------
+
+  /** Throws if the recipient has a new key that awaits approval, or we lack the right to send. */
+  assertMaySend(to?: To): void {
+    const { features, parts } = this.client
+    const { roster } = this.connection.machine
+
+    features?.extensions.checkKey?.(to)
+    roster.requireRight(parts.identity, 'send')
+  }
+
+  /** Called when a channel has dropped a message, because too many were waiting for a listener. */
+  onOverflow({ endpoint, isBroadcast }: ReceivedMessage): void {
+    // The sender of a room-wide message is not notified when one member rejects it, so we report
+    // the loss to our own application.
+    if (isBroadcast) {
+      this.#reportMissed(endpoint.connectionId)
+    }
+  }
+
+  get tracer(): Tracer | undefined {
+    return this.client.roomTracer
+  }
+
+  #throwIfClosed(): void {
+    if (this.state === 'closed') {
+      throw this.shared.closedError(this.shared.error)
+    }
+  }
+
   // ---- incoming messages ------------------------------------------------------------------------
   //
   // The transport has each message admitted twice: first to wait until the edge has listed its
@@ -448,7 +696,7 @@ export class RoomView implements ApplicationView {
   // ---- lost messages ----------------------------------------------------------------------------
 
   reportMissedAfterJoin(from: Endpoint): void {
-    const proceed = () => this.reportMissed(from.connectionId)
+    const proceed = () => this.#reportMissed(from.connectionId)
 
     // A sender that we have forgotten can no longer be named.
     const reject = (reason: Rejection) => reason !== 'unwanted' && this.#reportGap()
@@ -456,7 +704,7 @@ export class RoomView implements ApplicationView {
   }
 
   /** Emits `missed` for messages from this member. */
-  reportMissed(connectionId: string): void {
+  #reportMissed(connectionId: string): void {
     const entry = this.members.entryOf(connectionId)
 
     // The messages of a member that may not send would have been rejected anyway.
@@ -484,16 +732,15 @@ export class RoomView implements ApplicationView {
     }
   }
 
-  // ---- presence and unreliable broadcasts -------------------------------------------------------
+  // ---- our presence -----------------------------------------------------------------------------
 
   updatePresence(changes: Fields): void {
     this.self.changePresence(changes)
-    this.#dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#countOtherSenders() })
-  }
+    if (this.isJoined) {
+      this.#dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#countOtherSenders() })
+    }
 
-  /** Sends to everyone without acknowledgements, as often as the room's rate limit allows. */
-  broadcast(data: Uint8Array): void {
-    this.#dispatch({ kind: 'sendUnreliable', data, otherSenders: this.#countOtherSenders() })
+    this.shared.emit('presence', this.self.presence)
   }
 
   /** The more members have been sending recently, the more the machine throttles us. */
@@ -599,19 +846,19 @@ export class RoomView implements ApplicationView {
   // ---- closing ----------------------------------------------------------------------------------
   //
   // A room closes in two steps. `#onClosed` stops receiving at once, while our last messages are
-  // still being sent. `onSocketEnded` then stops sending too.
+  // still being sent. The connection ends the transport once its socket has closed.
 
   /**
    * Closes the room for the application at once. The socket stays open for up to a second more,
    * until our last messages have been delivered and `sending` has settled.
    */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
-    if (this.state === 'closed') {
+    if (!this.isJoined || this.state === 'closed') {
       return
     }
 
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.activeRoom.leave(Promise.all([this.transport.flush(), sending]))
+    const leaving = this.connection.leave(Promise.all([this.transport.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }
@@ -624,12 +871,6 @@ export class RoomView implements ApplicationView {
     this.transport.stopReceiving()
     this.channels.close(error)
     this.client.features?.membersChanged()
-  }
-
-  /** Called by `activeRoom` when the socket has closed for good, so nothing more can be sent. */
-  onSocketEnded(error: WaypostError): void {
-    // If a failure has made us leave, `error` says only that we have left.
-    this.transport.end(this.shared.error ?? error)
   }
 }
 
