@@ -68,7 +68,7 @@ class Pair {
       return BOB
     },
     assertMaySend: () => {},
-    openStream: async () => this.ada.open('channel'),
+    client: { openStream: async () => this.ada.open('channel'), dropped: () => {} },
   }
 
   open(options: Transfer = {}) {

@@ -45,8 +45,10 @@ class Room {
     },
     findEndpoint: () => bob,
     assertMaySend: () => {},
-    openStream: () => Promise.reject(new Error('this room has no streams')),
-    dropped: () => {},
+    client: {
+      openStream: () => Promise.reject(new Error('this room has no streams')),
+      dropped: () => {},
+    },
   })
 
   /** Receives messages until one is refused, and returns how many were accepted. */
@@ -223,8 +225,10 @@ it('does not acknowledge a compressed message if the client closes before its co
     send: async () => 'relay',
     findEndpoint: () => bob,
     assertMaySend: () => {},
-    openStream: () => Promise.reject(new Error('this client has no streams')),
-    dropped: () => {},
+    client: {
+      openStream: () => Promise.reject(new Error('this client has no streams')),
+      dropped: () => {},
+    },
   })
   const handling = { accept: vi.fn(), finish: vi.fn(), reject: vi.fn() }
 

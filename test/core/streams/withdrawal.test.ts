@@ -27,7 +27,7 @@ function startStreams(onStream: (stream: PeerStream) => void = () => {}) {
   const streams = new ClientStreams({
     parts: { identity: { connectionId: 'ada' }, failures: { reporter: () => () => {} } },
     links: { findByEndpoint: () => link },
-    rooms: { views: new Map() },
+    findRoom: () => undefined,
     streamHandlers: new Map([['test', onStream]]),
     dropped: () => {},
   } as unknown as StreamsClient)
