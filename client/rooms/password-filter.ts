@@ -14,18 +14,32 @@ import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { PROOF_BYTES, passwordTag, prove } from '../../protocol/core/crypto/password-proofs.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
-import type { RoomEvent } from '../../protocol/rooms/client/machine.ts'
+import type {
+  RoomClientInput,
+  RoomClientMachine,
+  RoomEvent,
+} from '../../protocol/rooms/client/machine.ts'
 import { ProofQueue } from '../../protocol/rooms/client/proof-queue.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { nowMs } from '../core/base/clock.ts'
 import { requireSubtle } from '../core/base/platform.ts'
-import type { SocketQueue } from '../core/edge/edge-socket.ts'
+import type { CreateSocketQueue, SocketQueue } from '../core/edge/edge-socket.ts'
 import type { ClientServices } from './client-services.ts'
-import type { EventFilter, RoomConnection } from './room-connection.ts'
+
+/** What the filter needs from the room's connection (room-connection.ts). */
+export interface FilteredConnection {
+  readonly name: string
+  readonly network: string
+  readonly machine: RoomClientMachine
+  setPasswordTag(tag: string, createQueue: CreateSocketQueue): void
+  setFilter(filter: PasswordFilter): void
+  dispatch(input: RoomClientInput): void
+  listener(event: RoomEvent): void
+}
 
 interface ProtectedRoom {
   readonly password: string
-  readonly connection: RoomConnection
+  readonly connection: FilteredConnection
 }
 
 /** Derives the password's key, and prepares a connection that has not been started yet. */
@@ -57,16 +71,16 @@ type Listing = Pick<KnownMember, 'peer' | 'session' | 'credentials'>
 const toProofKey = ({ peer, session, credentials }: Listing) =>
   toBase64url(concat([peer, session, credentials]))
 
-export class PasswordFilter implements EventFilter {
+export class PasswordFilter {
   readonly #visible = new WeakSet<KnownMember>()
   /** The listings with a valid proof that the connection has yet to apply, by `toProofKey`. */
   readonly #proven = new Set<string>()
-  readonly #connection: RoomConnection
+  readonly #connection: FilteredConnection
   readonly #owner: ClientServices
   readonly #key: Uint8Array
   readonly #keyDerivedAtMs = nowMs()
 
-  constructor(connection: RoomConnection, owner: ClientServices, key: Uint8Array) {
+  constructor(connection: FilteredConnection, owner: ClientServices, key: Uint8Array) {
     this.#connection = connection
     this.#owner = owner
     this.#key = key

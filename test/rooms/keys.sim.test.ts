@@ -162,8 +162,8 @@ it('clients replace their cards after a day, without a leave or a lost message',
 })
 
 it.each([
-  ['an ephemeral', { identity: undefined }, { roundTrips: 0, billed: 0 }],
-  ['a persistent', {}, { roundTrips: 1, billed: 0 }],
+  ['an ephemeral', { identity: undefined }, { roundTrips: 0, billed: 7 }],
+  ['a persistent', {}, { roundTrips: 1, billed: 8 }],
 ])('a large room offers its keys to a newcomer with %s identity', async (_, options, expected) => {
   const oneWayMs = 200
   const { members } = await fillRoom(team, LARGE)

@@ -184,7 +184,7 @@ describe('a new member’s hello', () => {
 
     for (const person of people) {
       const relayed = person === people[2] ? [{ address: late.address, payload: hello }] : []
-      expect(person.takeFrames('relay')).toMatchObject(relayed)
+      expect(person.received.filter(({ kind }) => kind === 'relay')).toMatchObject(relayed)
       expect(person.takeFrames('member')).toMatchObject([{ hello: new Uint8Array() }])
     }
   })
