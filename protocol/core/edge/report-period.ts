@@ -11,7 +11,7 @@ export const REPORT_EVERY_MS = 300_000
 /** Minimum report interval. A shorter interval in the settings is raised to this value. */
 const REPORT_EVERY_MIN_MS = 200
 
-export const REPORT_SETTING = integer(
+export const REPORT_SETTING = /* @__PURE__ */ integer(
   'How often clients report news, in ms. A quiet client reports every sixth time. With 30000 or less, nothing is held back or sampled, which costs much more. 0 turns off all network metrics',
   { default: REPORT_EVERY_MS, min: 0, max: 3_600_000 },
 )
