@@ -92,7 +92,7 @@ function servers({
     } as EdgeClient),
     {
       info: isKnown ? { ...info(turn), paths } : undefined,
-      pass: () => Promise.resolve('a-pass'),
+      findPass: () => Promise.resolve('a-pass'),
     },
   )
 
