@@ -31,14 +31,13 @@ import {
   type FeatureHost,
   getEdges,
   getExtensions,
+  getFeatureHost,
   getReplacement,
   type Identity,
   loadCode,
 } from '../../host/index.ts'
 import { type DocumentTarget, type DocumentUrl, parseId } from './document-url.ts'
-import type { DocumentOrigin } from './list/notes.ts'
-import { hasErased } from './storage/erasures.ts'
-import { derivePasswordSeed, FOLDERS } from './storage/keys.ts'
+import { derivePasswordSeed, FOLDERS, queueFolder } from './storage/keys.ts'
 
 export interface DocumentAccess {
   readonly id: Uint8Array
@@ -82,6 +81,18 @@ export interface GroupAccess {
 interface GroupKeys {
   readonly self: MemberKeys
   readonly group: GroupAccess
+}
+
+/** How the user has found a document. */
+export interface DocumentOrigin {
+  /** The name by which the user opens it. */
+  readonly name?: string
+  /** The name in the invite URL that led to it. This is only for display. */
+  readonly invitedTo?: string
+  /** For a room with a password, the secret that was derived from it. */
+  readonly seed?: Uint8Array
+  /** For a room's document, the name of the room. */
+  readonly room?: string
 }
 
 /** The document to which a target has led. */
@@ -313,4 +324,22 @@ function parseGrant(text: string): Grant | undefined {
   return hasValidRole && [grant?.id, grant?.seed, grant?.generation].every(hasHashLength)
     ? grant
     : undefined
+}
+
+/** Resolves to true if this device has seen the document's deletion, and has no copy left. */
+export async function hasErased(host: FeatureHost, id: string): Promise<boolean> {
+  const mark = await host.storage.get(FOLDERS.deleted + id)
+  return mark !== undefined && !(await hasCopy(host, id))
+}
+
+/** Resolves to true if this device has stored the document's ACL, or unsent edits or files. */
+export async function hasCopy({ storage, waypost }: FeatureHost, id: string): Promise<boolean> {
+  const first = { limit: 1 }
+  const found = await Promise.all([
+    storage.list(`${FOLDERS.acl}${id}/`, first),
+    storage.list(`${FOLDERS.pending}${id}/`, first),
+    getFeatureHost(waypost, 'attachments').storage.list(queueFolder(id), first),
+  ])
+
+  return found.flat().length > 0
 }

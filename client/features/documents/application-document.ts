@@ -41,7 +41,7 @@ import type { PrivateDocumentEvents, Role } from './api.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { LocalDocument, openDocumentChannel, reportUncaught } from './local-document.ts'
 import type { MemberList } from './members/member-list.ts'
-import type { OpenDocuments } from './open-documents.ts'
+import type { OpenDocuments, OpenSettings } from './open-documents.ts'
 import { DocumentPresence } from './peers/presence.ts'
 import type { Replica } from './replica.ts'
 import { derivePasswordSeed, toShortcutKey } from './storage/keys.ts'
@@ -55,16 +55,9 @@ const CLOSE_WAIT_MS = 10_000
 const LOADING_WAIT_MS = 1_000
 
 /** The options of a document, checked and with their defaults. */
-export interface DocumentSettings {
+export interface DocumentSettings extends OpenSettings {
   /** The application's own Y.Doc. */
   readonly doc: Doc | undefined
-
-  readonly initial: ((doc: Doc) => void) | undefined
-
-  /** The option `version`. It has another name, because the ACL has versions too. */
-  readonly schema: number
-
-  readonly listed: boolean
 
   /** Set for a private document. */
   loadMemberList?(): Promise<{ readonly MemberList: typeof MemberList }>

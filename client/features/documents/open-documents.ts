@@ -28,7 +28,6 @@ import {
   wallClockMs,
 } from '../../host/index.ts'
 import { type DocumentAccess, type FoundDocument, findAccess, getDocumentEdge } from './access.ts'
-import type { DocumentSettings } from './application-document.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { CatalogueNotes } from './list/notes.ts'
 import { LocalDocument } from './local-document.ts'
@@ -45,6 +44,16 @@ import { applyAsEdit, buildUpdate, type Doc, hasContent, onNextEdit } from './yj
 const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused']
 
 const WORK_CHECK_PERIOD_MS = 600_000
+
+/** The options of a document that matter for opening its replica. */
+export interface OpenSettings {
+  readonly initial: ((doc: Doc) => void) | undefined
+
+  /** The option `version`. It has another name, because the ACL has versions too. */
+  readonly schema: number
+
+  readonly listed: boolean
+}
 
 export const getOpenDocuments = oncePer(
   (waypost: Waypost) => new OpenDocuments(getFeatureHost(waypost, 'documents')),
@@ -233,7 +242,7 @@ export class OpenDocuments {
    */
   async open(
     { access, origin, wasDeleted }: FoundDocument,
-    { schema, initial, listed }: DocumentSettings,
+    { schema, initial, listed }: OpenSettings,
     local: LocalDocument,
     presence: DocumentPresence,
   ): Promise<{ replica: Replica; admit(signal: AbortSignal): Promise<void> }> {
@@ -303,7 +312,7 @@ export class OpenDocuments {
   }
 
   /** Applies a later call's invitation, which may grant a higher role, and its initial content. */
-  async applyLaterCall(replica: Replica, target: DocumentTarget, { initial }: DocumentSettings) {
+  async applyLaterCall(replica: Replica, target: DocumentTarget, { initial }: OpenSettings) {
     if (target.url?.invitationSeed !== undefined) {
       const { invitation } = (await findAccess(this.host, target)).access
       await replica.runAlone(async () => Object.assign(replica.members, { invitation }))

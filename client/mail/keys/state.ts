@@ -32,7 +32,7 @@ import {
 } from '../../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../../protocol/mail/mailbox/devices.ts'
 import { type Storage, WriteBuffer, wallClockMs } from '../../host/index.ts'
-import { type DeviceAddress, deviceAddress, splitAddress } from '../context.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from '../device-address.ts'
 import {
   ACCESS_KEY,
   type Changes,

@@ -47,7 +47,7 @@ import {
   nowMs,
   solveChallenge,
 } from '../../host/index.ts'
-import { type DeviceAddress, splitAddress } from '../context.ts'
+import { type DeviceAddress, splitAddress } from '../device-address.ts'
 
 /** The largest ordinary response, a device's public keys, is 11 KiB. */
 const RESPONSE_BYTES_MAX = 64 * KIB

@@ -42,7 +42,7 @@ import {
   type PutOutcome,
 } from '../../../protocol/mail/outbox/types.ts'
 import type { FeatureHost } from '../../host/index.ts'
-import { type DeviceAddress, deviceAddress, splitAddress } from '../context.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from '../device-address.ts'
 import { fetchSealingBundle } from '../keys/next-login.ts'
 import type { MailState } from '../keys/state.ts'
 import type { PutAnswer, PutOptions, PutRefusal, SealedEnvelope } from '../mailboxes/mailbox-api.ts'

@@ -21,7 +21,9 @@ export const RESTORE_WINDOW_MS = 7 * DAY_MS
 
 /**
  * The entries after a checkpoint may take this many bytes, plus a share of the checkpoint's size.
- * The log and its two backups then stay below four times the content plus 256 kB.
+ * This limits each log, but does not tie the edge's storage to the present content, because the two
+ * backups hold earlier states. Real editing traces have peaked about a tenth above four times the
+ * content plus 256 kB.
  */
 const TAIL_BASE_BYTES = 64 * KIB
 const TAIL_SHARE = 1 / 4

@@ -23,13 +23,18 @@ import {
   wallClockMs,
   withTabLock,
 } from '../../../host/index.ts'
-import { type DocumentAccess, deriveMemberAccess, findRoomAccess } from '../access.ts'
+import {
+  type DocumentAccess,
+  type DocumentOrigin,
+  deriveMemberAccess,
+  findRoomAccess,
+} from '../access.ts'
 import { parseId } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
 import { FOLDERS } from '../storage/keys.ts'
 import { runSync, syncCatalogue } from './catalogue.ts'
-import type { CatalogueItem, DocumentOrigin } from './notes.ts'
+import type { CatalogueItem } from './notes.ts'
 
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */
 const TIMER_MAX_MS = 300_000

@@ -28,13 +28,12 @@ import {
 import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
 import { getReplacement, loadCode, wallClockMs } from '../../../host/index.ts'
 import { deriveSealingKeyPair, requestDirectory } from '../../users/index.ts'
-import { derivePrivateAccess } from '../access.ts'
+import { type DocumentOrigin, derivePrivateAccess, hasCopy } from '../access.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
-import { hasCopy } from '../storage/erasures.ts'
 import { FOLDERS } from '../storage/keys.ts'
 import type { Doc, YMap } from '../yjs.ts'
-import type { CatalogueItem, CatalogueNote, DocumentOrigin } from './notes.ts'
+import type { CatalogueItem, CatalogueNote } from './notes.ts'
 
 /** Where the decrypted shares are stored, so that they are listed offline too. */
 const SHARES_KEY = 'shares'

@@ -10,20 +10,8 @@ import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
 import type { Changes, FeatureHost } from '../../../host/index.ts'
-import type { DocumentAccess } from '../access.ts'
+import type { DocumentAccess, DocumentOrigin } from '../access.ts'
 import { FOLDERS } from '../storage/keys.ts'
-
-/** How the user has found a document. */
-export interface DocumentOrigin {
-  /** The name by which the user opens it. */
-  readonly name?: string
-  /** The name in the invite URL that led to it. This is only for display. */
-  readonly invitedTo?: string
-  /** For a room with a password, the secret that was derived from it. */
-  readonly seed?: Uint8Array
-  /** For a room's document, the name of the room. */
-  readonly room?: string
-}
 
 /** What the catalogue says about one document. The fields are stored under these names. */
 export interface CatalogueItem extends DocumentOrigin {

@@ -34,11 +34,8 @@ import { reportUncaught } from '../local-document.ts'
 import type { Replica } from '../replica.ts'
 import { mergeOldest } from '../storage/stored-copy.ts'
 import { isWellFormed, mergeInHalves } from '../yjs.ts'
-import type { PeerSync, SyncPeer } from './peer-sync.ts'
+import type { PeerSync, SyncPeer, UpdateSource } from './peer-sync.ts'
 import type { DocumentPresence } from './presence.ts'
-
-/** Where an update has come from. `edge` includes live edits that have taken a direct link. */
-export type UpdateSource = 'local' | 'edge' | SyncPeer
 
 /** How long a newcomer waits for the others. One may be frozen, or have no presence to send. */
 const ANSWER_WAIT_MS = 1_500

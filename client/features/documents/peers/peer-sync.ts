@@ -49,7 +49,6 @@ import {
 import type { Role } from '../api.ts'
 import type { Replica } from '../replica.ts'
 import { decodeStateVector, EMPTY_UPDATE, encodeStateAsUpdate, encodeStateVector } from '../yjs.ts'
-import type { UpdateSource } from './live-frames.ts'
 
 /** The hidden room is named after the first 22 characters of the tag, which hold 132 bits. */
 const ROOM_NAME_LENGTH = 22
@@ -58,6 +57,9 @@ const ROOM_NAME_LENGTH = 22
 const LINK_LOST_CODES: readonly ErrorCode[] = ['peer-unreachable', 'timeout', 'closed']
 
 const NOTHING_DENIED = 0
+
+/** Where an update has come from. `edge` includes live edits that have taken a direct link. */
+export type UpdateSource = 'local' | 'edge' | SyncPeer
 
 /** A client at the other end of a link, or all other tabs of this identity together. */
 export interface SyncPeer {

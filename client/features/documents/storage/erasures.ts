@@ -2,32 +2,9 @@
 // space.
 
 import { equalBytes, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
-import {
-  documentIdInKey,
-  type FeatureHost,
-  getFeatureHost,
-  type Storage,
-} from '../../../host/index.ts'
+import { documentIdInKey, getFeatureHost, type Storage } from '../../../host/index.ts'
 import type { Replica } from '../replica.ts'
 import { FOLDERS, MARK, queueFolder } from './keys.ts'
-
-/** Resolves to true if this device has seen the document's deletion, and has no copy left. */
-export async function hasErased(host: FeatureHost, id: string): Promise<boolean> {
-  const mark = await host.storage.get(FOLDERS.deleted + id)
-  return mark !== undefined && !(await hasCopy(host, id))
-}
-
-/** Resolves to true if this device has stored the document's ACL, or unsent edits or files. */
-export async function hasCopy({ storage, waypost }: FeatureHost, id: string): Promise<boolean> {
-  const first = { limit: 1 }
-  const found = await Promise.all([
-    storage.list(`${FOLDERS.acl}${id}/`, first),
-    storage.list(`${FOLDERS.pending}${id}/`, first),
-    getFeatureHost(waypost, 'attachments').storage.list(queueFolder(id), first),
-  ])
-
-  return found.flat().length > 0
-}
 
 /**
  * Starts to erase the copy of a deleted document. Returns undefined if it must stay for now. The
