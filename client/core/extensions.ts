@@ -5,9 +5,8 @@
 // offline peers. A feature supplies them with `extendCore()`.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember, Roster } from '../../protocol/rooms/client/roster.ts'
-import type { Contact, MailOptions, MailReceipt, Receipt, To, Via } from './api.ts'
+import type { Contact, MailOptions, Receipt, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
 import type { SignOutHooks } from './identity/open-identity.ts'
@@ -27,8 +26,6 @@ export interface ClientFeatures {
   readonly extensions: Extensions
   readonly status: FeatureStatus
 
-  /** Tells the features what the application sends with `waypost.channel()`. */
-  readonly onSend: SendListener
   readonly peers: {
     /** Passes a message to its feature. Returns false if the feature counts as absent. */
     receive(from: Endpoint, message: Uint8Array): boolean
@@ -87,12 +84,12 @@ export type LinkSample = Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>
 // ---- extension points ---------------------------------------------------------------------------
 
 /** All extension points. In each client, only one feature may supply a given one. */
-export interface Extensions
-  extends UserHooks,
-    TrafficHooks,
-    MetricsHooks,
-    DirectExtensions,
-    SignOutHooks {
+export interface Extensions extends UserHooks, MetricsHooks, DirectExtensions, SignOutHooks {
+  /**
+   * Routes the reliable messages of `waypost.channel()`. Without it, they reach only the peers that
+   * are in a room with us.
+   */
+  readonly messageRouter?: MessageRouter
   /** Called when the application has blocked or unblocked a peer. */
   onBlockChange?(): void
   /** Called when a client, perhaps this one, has connected to an open document at the edge. */
@@ -125,29 +122,6 @@ interface UserHooks {
   hasPredecessor?(): boolean
 }
 
-/** These decide how and when the client's data travels. */
-interface TrafficHooks {
-  /**
-   * Routes the reliable messages of `waypost.channel()`. Without it, they reach only the peers that
-   * are in a room with us.
-   */
-  readonly messageRouter?: MessageRouter
-  /** Limits the bandwidth of all streams, both the application's and those of features. */
-  readonly streamShaper?: StreamShaper
-  /** Returns true during latency-sensitive traffic that the core cannot see, such as a call. */
-  hasRealtimeTraffic?(): boolean
-}
-
-export interface StreamShaper {
-  /**
-   * Waits for a stream's turn to send, and resolves to the number of bytes that it may send then.
-   * Returns undefined if it may send all of them at once.
-   */
-  waitForTurn(to: Endpoint, trafficClass: Share, bytes: number): Promise<number> | undefined
-  /** Data counts as `sent` when the endpoint has acknowledged it. */
-  countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void
-}
-
 /** These add to the metrics that the client reports for the edge's dashboard. */
 interface MetricsHooks {
   /** Returns our connections to the neighbours in all open topics. */
@@ -171,12 +145,17 @@ export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
   'keepForNextLogin',
 ]
 
+export const OPEN_MAIL_HINT = "Call `openMail(waypost)`, from 'waypost/mail'."
+
+/** `what` is the subject of the message, such as 'send: ttlMs'. */
+export function mailRequiredError(what: string): WaypostError {
+  return new WaypostError('unsupported', `${what} needs the feature mail`, { hint: OPEN_MAIL_HINT })
+}
+
 /**
  * Chooses how a message travels. The feature `mail` implements it, and adds mailboxes as a route.
  */
 export interface MessageRouter {
-  /** Called by `extendCore()`, to give the router access to the client's channels. */
-  install(port: RouterPort): void
   /**
    * Number of undelivered messages that no call of `send()` is waiting for. `status().unsent`
    * includes it.
@@ -190,44 +169,7 @@ export interface MessageRouter {
   receive(message: LinkedMessage, deliver: () => void): void
   /** Called when the application adds a listener to one of the client's channels. */
   listenerAdded(event: string): void
-  /**
-   * Reports the id of each message that has left this device, from any tab, until the signal
-   * aborts. It starts with those that have left earlier and are still in the outbox.
-   */
-  watchSent(listener: (messageId: string) => void, signal: AbortSignal): void
-  /** Stops trying to send a message of any tab, also one that was written before a reload. */
-  cancel(messageId: string): void
-}
-
-/** What the core offers to the message router. */
-export interface RouterPort {
-  /**
-   * Passes a message to one of the client's channels, after the router has received it over its own
-   * transport.
-   */
-  deliver(parties: MessageParties, data: Uint8Array, via: Via, handling: Handling): void
-  /** Returns the endpoint that a message to this recipient would reach over a link right now. */
-  findEndpoint(to: To): Endpoint | undefined
-  /**
-   * Like `findEndpoint`, but throws the error of `send()` for an invalid `to` or a closed client.
-   */
-  checkAndFindEndpoint(to: To): Endpoint | undefined
-  /** Sends a message over that link. Settles when the link has delivered it or given up. */
-  sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
-  /** Returns the names of the channels that have a listener for this event. */
-  channelsWithListener(event: 'message' | 'receipt'): string[]
-  emitReceipt(receipt: MailReceipt, channel: string): void
-  /**
-   * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
-   * other tabs. Rejects if the read fails, so that the router can try again later.
-   */
-  isBlocked(peer: PeerId): Promise<boolean>
-}
-
-export interface MessageParties {
-  readonly from: Contact
-  /** Set on a copy of a message that our own identity has sent to this recipient. */
-  readonly to?: Contact
+  readonly onSend: SendListener
 }
 
 /** An outgoing message that the router is to deliver. */
@@ -278,20 +220,4 @@ interface TracedMessage {
   readonly kind: 'message' | 'request'
   readonly channel: string
   readonly id: Uint8Array
-}
-
-// ---- features that the application has not switched on ------------------------------------------
-
-/** How to switch on each feature that another part's API can need. */
-export const FEATURE_HINTS = {
-  mail: "Call `openMail(waypost)`, from 'waypost/mail'.",
-  peerExchange: "Call `enablePeerExchange(waypost)`, from 'waypost/experimental/network'.",
-}
-
-export type FeatureName = keyof typeof FEATURE_HINTS
-
-/** `what` is the subject of the message, such as 'send: ttlMs'. */
-export function missingFeatureError(what: string, feature: FeatureName): WaypostError {
-  const message = `${what} needs the feature ${feature}`
-  return new WaypostError('unsupported', message, { hint: FEATURE_HINTS[feature] })
 }

@@ -1,6 +1,7 @@
 // The DHT of one client, which all of its handles and other features share. It does nothing until
 // it is used. It joins the mesh if that is wanted, and applies each call's timeout and signal.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
 import {
@@ -8,7 +9,6 @@ import {
   type FeatureHost,
   isServer,
   loadCode,
-  missingFeatureError,
   type OpenHandle,
   within,
 } from '../host/index.ts'
@@ -118,7 +118,9 @@ export class SharedDht {
     // A general sample of peers comes from peer exchange, which is a separate feature.
     const { findPeers } = this.#extension
     if (findPeers === undefined) {
-      throw missingFeatureError('peers() without a capability', 'peerExchange')
+      const message = 'peers() without a capability needs the feature peerExchange'
+      const hint = "Call `enablePeerExchange(waypost)`, from 'waypost/experimental/network'."
+      throw new WaypostError('unsupported', message, { hint })
     }
 
     return within('peers', { ...options, closed: this.#host.signal }, async (signal) => {

@@ -40,13 +40,7 @@ export type {
 
 // A feature's host, and the client before it has one.
 export type { EdgeAccess, FeatureHost } from './feature-host.ts'
-export {
-  extendCore,
-  getExtensions,
-  getFeatureHost,
-  hasFeature,
-  watchSends,
-} from './feature-registry.ts'
+export { extendCore, getExtensions, getFeatureHost } from './feature-registry.ts'
 export type { FeatureStatus } from '../core/base/status-report.ts'
 export {
   ClientHandle,
@@ -87,7 +81,6 @@ export {
   parseRecipient,
   toContact,
 } from '../core/base/endpoint.ts'
-export { perPeer } from './feature-peers.ts'
 export { openStream } from './open-stream.ts'
 export type { WaypostStream } from '../core/streams/stream.ts'
 export { meet, type Meeting, type SelectiveMeeting } from './meet.ts'
@@ -135,7 +128,7 @@ export {
   UNSENT_EDITS_FOLDER,
   withLock,
 } from '../core/identity/storage.ts'
-export { TabLock, withTabLock } from '../core/identity/tab-lock.ts'
+export { TabLock } from '../core/identity/tab-lock.ts'
 export { WriteBuffer } from '../core/identity/write-buffer.ts'
 export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage } from './early-storage.ts'
 
@@ -152,20 +145,19 @@ export { solve, solveChallenge } from '../core/edge/proof-of-work.ts'
 // ---- for features that change how the client itself works ---------------------------------------
 
 // The extension points, through which the core calls features.
+export { type RouterPort, createRouterPort } from './router-port.ts'
 export {
   type LinkedMessage,
   type MessageRouter,
-  missingFeatureError,
   type RoutedMessage,
-  type RouterPort,
   type SpanOutcome,
   type SpanStart,
-  type StreamShaper,
   type Tracer,
+  mailRequiredError,
 } from '../core/extensions.ts'
 
 // The client's user, identity and algorithms.
-export { getAccount, getReplacement, signOutWithoutClient } from './account.ts'
+export { getAccount, signOutWithoutClient, getReplacement } from './account.ts'
 export type { Identity } from '../core/identity/identity.ts'
 export type { OpenIdentity } from '../core/identity/open-identity.ts'
 export { openSuite } from '../core/identity/open-suite.ts'
@@ -176,7 +168,7 @@ export { Channels } from '../core/channels/channels.ts'
 export { NO_ROOM, runSchema, type SchemaResult } from '../core/channels/messages.ts'
 export { distinctRecipients, sendToEach } from '../core/channels/recipients.ts'
 export { compress, decompress } from '../core/base/deflate.ts'
-export { sendAbortedError } from '../core/link/send-options.ts'
+export { sendAbortedError, type StreamShaper } from '../core/link/send-options.ts'
 export type { Handling } from '../core/link/handling.ts'
 
 // Links, and direct connections other than the core's own, such as TCP in Node and calls.

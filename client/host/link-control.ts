@@ -168,7 +168,7 @@ function isLinkUsed(link: PeerLink, { rooms, streams }: WaypostClient): boolean 
 
 interface LinkTuning {
   /** Applies validated settings to all current and future links. */
-  configure(settings: PeerLinkSettings): void
+  configure(settings: Partial<PeerLinkSettings>): void
   /**
    * Returns what has been measured on the link's current path. The relay has no jitter or loss,
    * because it is not pinged.
@@ -183,12 +183,10 @@ interface LinkActivity {
   readonly datagramAtMs: number
   /** When the application last sent anything on a channel of an open room, or of the client. */
   readonly messageAtMs: number
-  /** True while a feature has latency-sensitive traffic of its own, such as a call. */
-  readonly isRealtime: boolean
 }
 
 export function getLinkTuning(host: FeatureHost): LinkTuning {
-  const { channels, features, links, rooms } = getClient(host.waypost)
+  const { channels, links, rooms } = getClient(host.waypost)
 
   return {
     configure: (settings) => {
@@ -206,7 +204,6 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
       return {
         datagramAtMs: Math.max(0, ...datagramTimes),
         messageAtMs: Math.max(channels.sentAtMs, ...roomTimes),
-        isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
       }
     },
   }

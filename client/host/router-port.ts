@@ -2,16 +2,48 @@
 // Mail uses this port to deliver what it has fetched from a mailbox, and to reach peers that are
 // online.
 
-import type { Via } from '../core/api.ts'
-import type { PeerId } from '../core/base/endpoint.ts'
+import type { Contact, MailOptions, MailReceipt, To, Via } from '../core/api.ts'
+import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import { rejectAndCount } from '../core/channels/messages.ts'
-import type { MessageParties, RouterPort } from '../core/extensions.ts'
 import type { Handling } from '../core/link/handling.ts'
 import { BLOCKED_PREFIX } from '../rooms/blocked-peers.ts'
-import type { WaypostClient } from '../runtime/client.ts'
+import { getClient, type WaypostClient } from '../runtime/client.ts'
 import { decodeOrReject, isForClientChannel } from '../runtime/incoming.ts'
+import type { FeatureHost } from './feature-host.ts'
 
-export function createRouterPort(client: WaypostClient): RouterPort {
+/** What the core offers to the message router. */
+export interface RouterPort {
+  /**
+   * Passes a message to one of the client's channels, after the router has received it over its own
+   * transport.
+   */
+  deliver(parties: MessageParties, data: Uint8Array, via: Via, handling: Handling): void
+  /** Returns the endpoint that a message to this recipient would reach over a link right now. */
+  findEndpoint(to: To): Endpoint | undefined
+  /**
+   * Like `findEndpoint`, but throws the error of `send()` for an invalid `to` or a closed client.
+   */
+  checkAndFindEndpoint(to: To): Endpoint | undefined
+  /** Sends a message over that link. Settles when the link has delivered it or given up. */
+  sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
+  /** Returns the names of the channels that have a listener for this event. */
+  channelsWithListener(event: 'message' | 'receipt'): string[]
+  emitReceipt(receipt: MailReceipt, channel: string): void
+  /**
+   * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
+   * other tabs. Rejects if the read fails, so that the router can try again later.
+   */
+  isBlocked(peer: PeerId): Promise<boolean>
+}
+
+interface MessageParties {
+  readonly from: Contact
+  /** Set on a copy of a message that our own identity has sent to this recipient. */
+  readonly to?: Contact
+}
+
+export function createRouterPort(host: FeatureHost): RouterPort {
+  const client = getClient(host.waypost)
   const { sender, channels } = client
 
   return {

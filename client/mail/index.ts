@@ -4,6 +4,7 @@ import { enableFeature, loadCode, type Waypost, whenReady } from '../host/index.
 import type { MailStatus } from './mail.ts'
 import { open, preload } from './router.ts'
 
+export { findRouter } from './router.ts'
 export type { MailStatus }
 
 declare module '../host/index.ts' {

@@ -9,12 +9,14 @@ import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { getUsers } from '../features/users/index.ts'
 import {
   checkDuration,
+  createRouterPort,
   describeRecipient,
   distinctRecipients,
   extendCore,
   type FeatureHost,
   getClientHandle,
   getEdges,
+  getExtensions,
   getFeatureHost,
   isOnDevice,
   type LinkedMessage,
@@ -36,7 +38,7 @@ import type { Mail } from './mail.ts'
 const START_WAIT_MIN_MS = 1_000
 
 /** Resolves to undefined if the client has closed meanwhile. */
-type StartMail = (channels: RouterPort) => Promise<Mail | undefined>
+type StartMail = () => Promise<Mail | undefined>
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
 
@@ -69,7 +71,8 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  const router = new ChannelRouter(host, (channels) => startMail(host, channels))
+  const channels = createRouterPort(host)
+  const router = new ChannelRouter(host, channels, () => startMail(host, channels))
 
   answerProbes(host)
 
@@ -95,6 +98,12 @@ export function open(waypost: Waypost): void {
   })
 
   void router.tryToStartMail()
+}
+
+/** Returns undefined unless mail is open and the identity is persistent. */
+export function findRouter(host: FeatureHost): ChannelRouter | undefined {
+  const { messageRouter } = getExtensions(host)
+  return messageRouter instanceof ChannelRouter ? messageRouter : undefined
 }
 
 /**
@@ -145,23 +154,24 @@ async function startMail(host: FeatureHost, channels: RouterPort): Promise<Mail 
 
 export class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
+  readonly #channels: RouterPort
   /** All callers share one attempt, which is repeated only if it has failed. */
   readonly #ensureStarted: () => Promise<void>
   readonly #receiving = new SerialQueue()
   /** What mail's history has asked for before mail had started. */
   readonly #earlyCalls: ((mail: Mail) => void)[] = []
-  /** The core calls `install` before any other method. */
-  #channels!: RouterPort
+  readonly #sendListeners = new Set<MessageRouter['onSend']>()
   #mail: Mail | undefined
   /** Why the last attempt to start mail failed. */
   #startError: unknown
   /** The number of `send` calls that are waiting for mail to start. */
   #waitingCount = 0
 
-  constructor(host: FeatureHost, startMail: StartMail) {
+  constructor(host: FeatureHost, channels: RouterPort, startMail: StartMail) {
     this.#host = host
+    this.#channels = channels
     this.#ensureStarted = lazy(async () => {
-      this.#mail = await startMail(this.#channels)
+      this.#mail = await startMail()
 
       for (const call of this.#earlyCalls.splice(0)) {
         if (this.#mail !== undefined) {
@@ -169,10 +179,6 @@ export class ChannelRouter implements MessageRouter {
         }
       }
     })
-  }
-
-  install(channels: RouterPort): void {
-    this.#channels = channels
   }
 
   /** If mail fails to start, this reports that and resolves to undefined. The next call retries. */
@@ -276,12 +282,29 @@ export class ChannelRouter implements MessageRouter {
 
   // ---- for mail's history -----------------------------------------------------------------------
 
+  readonly onSend: MessageRouter['onSend'] = (...call) => {
+    for (const listener of this.#sendListeners) {
+      listener(...call)
+    }
+  }
+
+  /** Reports each call of `send()` in this tab. Returns a function that stops this. */
+  watchSendCalls(listener: MessageRouter['onSend']): () => void {
+    this.#sendListeners.add(listener)
+    return () => this.#sendListeners.delete(listener)
+  }
+
+  /**
+   * Reports the id of each message that has left this device, from any tab, until the signal
+   * aborts. It starts with those that have left earlier and are still in the outbox.
+   */
   watchSent(listener: (id: string) => void, signal: AbortSignal): void {
     this.#whenStarted((mail) => {
       mail.watchSent(listener, signal).catch(this.#host.report.failure('reading the outbox'))
     })
   }
 
+  /** Stops trying to send a message of any tab, also one that was written before a reload. */
   cancel(id: string): void {
     this.#whenStarted((mail) => mail.cancel(id))
   }

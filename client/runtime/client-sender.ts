@@ -19,9 +19,9 @@ import {
 import { NO_ROOM } from '../core/channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from '../core/channels/owner.ts'
 import {
-  FEATURE_HINTS,
   type MessageRouter,
-  missingFeatureError,
+  mailRequiredError,
+  OPEN_MAIL_HINT,
   ROUTER_OPTIONS,
 } from '../core/extensions.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
@@ -29,7 +29,7 @@ import type { PeerStream } from '../core/streams/stream.ts'
 import type { SenderServices } from '../rooms/client-services.ts'
 import type { RoomRegistry } from '../rooms/room-registry.ts'
 
-const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`
+const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${OPEN_MAIL_HINT}`
 
 /** What sending needs from the client (client.ts). */
 interface SendingClient extends SenderServices {
@@ -79,7 +79,7 @@ export class ClientSender implements ChannelOwner {
     const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
     const hasMail = this.#handle.features.has('mail')
     if (mailOption !== undefined && !hasMail) {
-      throw missingFeatureError(`send: ${mailOption}`, 'mail')
+      throw mailRequiredError(`send: ${mailOption}`)
     }
 
     if (options.reliable === false) {
@@ -193,7 +193,7 @@ export class ClientSender implements ChannelOwner {
 
   /** The callback through which features observe each `send()`, once a feature is open. */
   get onSend(): ChannelOwner['onSend'] {
-    return this.#handle.client?.features?.onSend
+    return this.#router?.onSend
   }
 
   get isClosed(): boolean {

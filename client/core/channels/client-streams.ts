@@ -18,10 +18,9 @@ import type { Endpoint } from '../base/endpoint.ts'
 import type { Listeners } from '../base/listeners.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { ClientParts } from '../client-parts.ts'
-import type { ClientFeatures, StreamShaper } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import { revokedError } from '../link/send-options.ts'
+import { revokedError, type StreamShaper } from '../link/send-options.ts'
 import { ExtraConnections } from '../streams/extra-connections.ts'
 import { LinkStreams, type StreamsLink } from '../streams/link-streams.ts'
 import { RemoteEndpoint } from '../streams/remote.ts'
@@ -47,7 +46,6 @@ interface RoomReceiver extends AdmittingRoom {
 export interface StreamsClient {
   readonly parts: ClientParts
   readonly links: Links
-  readonly features: ClientFeatures | undefined
   readonly channels: StreamChannels<Contact>
   /** The application's rooms, by name. */
   readonly rooms: { readonly views: ReadonlyMap<string, RoomReceiver> }
@@ -284,7 +282,7 @@ export class ClientStreams {
   }
 
   get #shaper(): StreamShaper | undefined {
-    return this.#client.features?.extensions.streamShaper
+    return this.#client.links.settings.streamShaper
   }
 
   // ---- incoming streams -------------------------------------------------------------------------

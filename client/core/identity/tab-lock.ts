@@ -1,10 +1,3 @@
-// A lock for work that any tab may do, and that a tab which the browser has frozen must not block.
-//
-// The machine in protocol/core/identity/tab-lock.ts makes the decisions. This file connects it to
-// the storage's lock, to the other tabs or processes, and to the page's lifecycle events.
-
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { orAborted } from '../../../protocol/core/base/promises.ts'
 import {
   type TabLockEffect,
   type TabLockInput,
@@ -138,46 +131,6 @@ export class TabLock {
       globalThis.addEventListener?.('pagehide', onPageHide, untilClosed)
       globalThis.addEventListener?.('pageshow', resume, untilClosed)
     }
-  }
-}
-
-/**
- * Runs `work` once, under a lock that all tabs share. The signal that it gets aborts with `signal`,
- * and when this tab loses the lock.
- */
-export async function withTabLock<Result>(
-  host: TabLockHost,
-  name: string,
-  signal: AbortSignal,
-  work: (signal: AbortSignal) => Promise<Result>,
-): Promise<Result> {
-  signal.throwIfAborted()
-
-  const acquired = Promise.withResolvers<void>()
-  const lost = new AbortController()
-  const onLost = () => {
-    const problem = 'this tab was suspended, or another has taken this work over'
-    lost.abort(new WaypostError('aborted', problem))
-
-    // The work is over for this tab, so it must not queue for the lock again.
-    lock.close()
-  }
-
-  const finished = new AbortController()
-  const lock = new TabLock(host, name, {
-    onAcquired(term) {
-      term.addEventListener('abort', onLost, { signal: finished.signal })
-      acquired.resolve()
-    },
-    onFailure: acquired.reject,
-  })
-
-  try {
-    await orAborted(acquired.promise, signal)
-    return await work(AbortSignal.any([signal, lost.signal]))
-  } finally {
-    finished.abort()
-    lock.close()
   }
 }
 

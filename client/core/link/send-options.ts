@@ -52,8 +52,22 @@ export interface MessageShaper {
   waitToBroadcast(bytes: number): Promise<unknown> | undefined
 }
 
+export interface StreamShaper {
+  /**
+   * Waits for a stream's turn to send, and resolves to the number of bytes that it may send then.
+   * Returns undefined if it may send all of them at once.
+   */
+  waitForTurn(to: Endpoint, trafficClass: Share, bytes: number): Promise<number> | undefined
+  /** Data counts as `sent` when the endpoint has acknowledged it. */
+  countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void
+}
+
 export interface PeerLinkSettings extends LinkSettings {
   readonly shaper?: MessageShaper
+  /** Limits the bandwidth of all streams, both the application's and those of features. */
+  readonly streamShaper?: StreamShaper
+  /** With this many direct connections, we decline further ones that only features need. */
+  readonly featureLinksMax?: number
 }
 
 /** The error code and message for each reason why a receiver rejects a message. */

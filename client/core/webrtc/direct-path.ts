@@ -123,10 +123,6 @@ export interface NegotiationObserver {
 export interface DirectExtensions {
   /** Replaces the browser's WebRTC. Supply it before the client has any link. */
   readonly connector?: Connector
-  /**
-   * With this many direct connections, the client declines further ones that only features need.
-   */
-  readonly featureLinksMax?: number
   /** Measures the client's network, and the paths of its links. */
   readonly probes?: {
     readonly nat: NatType | undefined

@@ -230,6 +230,7 @@ export class Negotiation implements ObservedNegotiation {
 interface LinkTable {
   readonly all: ReadonlyMap<string, DirectLink>
   readonly blocked: ReadonlySet<string>
+  readonly settings: { readonly featureLinksMax?: number }
   readonly directDisabledReason: DeclineReason | undefined
   readonly listener: { readonly features: { readonly extensions: DirectExtensions } | undefined }
   isHeld(link: DirectLink): boolean
@@ -290,7 +291,7 @@ export class DirectConnections {
   #isAtLimit({ isVisible }: DirectLink): boolean {
     return isVisible
       ? this.#connected.filter((link) => link.isVisible).length >= this.connector.connectionsMax
-      : this.#connected.length >= (this.extensions.featureLinksMax ?? FEATURE_LINKS_MAX)
+      : this.#connected.length >= (this.#links.settings.featureLinksMax ?? FEATURE_LINKS_MAX)
   }
 
   /**

@@ -24,7 +24,7 @@ import {
   type Handle,
   Listeners,
   MAIL_HISTORIES_FOLDER,
-  missingFeatureError,
+  mailRequiredError,
   type On,
   oncePer,
   oncePerMicrotask,
@@ -35,10 +35,10 @@ import {
   sendToEach,
   type To,
   type Waypost,
-  watchSends,
   whenReady,
   within,
 } from '../../host/index.ts'
+import { findRouter } from '../../mail/index.ts'
 import type {
   HistoryMessage,
   MailHistory,
@@ -106,7 +106,7 @@ export async function openMailHistory<
 > {
   checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
   if (!getClientHandle(waypost, 'openMailHistory').features.has('mail')) {
-    throw missingFeatureError('openMailHistory', 'mail')
+    throw mailRequiredError('openMailHistory')
   }
 
   const { schema, timeoutMs = Infinity, signal } = options
@@ -244,7 +244,7 @@ class History<Content> implements MailHistory<Content> {
 
     const mailId = this.#store.findPendingMailId(id)
     if (mailId !== undefined) {
-      getExtensions(this.#host).messageRouter?.cancel(mailId)
+      findRouter(this.#host)?.cancel(mailId)
     }
 
     this.#store.delete(id)
@@ -262,7 +262,7 @@ class History<Content> implements MailHistory<Content> {
     const document = this.#document
     const store = this.#store
 
-    getExtensions(host).messageRouter?.watchSent((mailId) => {
+    findRouter(host)?.watchSent((mailId) => {
       // The user may now close the page or sign out, so we upload this without the usual delay.
       if (store.markSent(mailId)) {
         document.sync().catch(host.report.failure('saving a sent message'))
@@ -289,14 +289,14 @@ class History<Content> implements MailHistory<Content> {
       store.recordOutcome(id, state === 'handled' ? 'delivered' : state, error),
     )
 
-    const stopSends = watchSends(host, (channelName, content, to, sending) => {
+    const stopSends = findRouter(host)?.watchSendCalls((channelName, content, to, sending) => {
       if (channelName === name) {
         this.#recordSend(content, to, sending)
       }
     })
 
     document.signal.addEventListener('abort', () => {
-      stopSends()
+      stopSends?.()
       stopMessages()
       stopReceipts()
     })

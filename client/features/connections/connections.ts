@@ -22,7 +22,6 @@ import {
   checkChoice,
   checkOptions,
   type Endpoint,
-  extendCore,
   type FeatureHost,
   getLinks,
   getLinkTuning,
@@ -66,7 +65,7 @@ export class Connections {
       this.pool.isHeld(peer),
     )
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
-    extendCore(host, { streamShaper: this.traffic })
+    getLinkTuning(host).configure({ streamShaper: this.traffic })
     host.report.status(() => ({
       held: this.#countHeldLinks(),
       circuits: this.circuits.size,

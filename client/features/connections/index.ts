@@ -133,3 +133,8 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
 export function yieldToReliableMessages(waypost: Waypost, signal: AbortSignal): void {
   getLoader(waypost).countReliableMessages(signal)
 }
+
+/** Makes bulk streams give way to audio and video whenever `isInCall` returns true. */
+export function yieldToCalls(waypost: Waypost, isInCall: () => boolean): void {
+  getLoader(waypost).isInCall = isInCall
+}

@@ -44,6 +44,8 @@ class Loader {
   )
   /** The number of features that currently want reliable messages to count as a chat. */
   #chatRequests = 0
+  /** The feature `media` replaces this, because its traffic does not pass through the links. */
+  isInCall = () => false
 
   constructor(host: FeatureHost) {
     this.#host = host
@@ -51,7 +53,8 @@ class Loader {
     host.peers.onMessage((from, bytes) => {
       this.load().then((connections) => connections.receive(from, bytes), ignoreLoadFailure)
     })
-    extendCore(host, { probes: this.#probes, streamShaper: this.#createStandInShaper() })
+    extendCore(host, { probes: this.#probes })
+    getLinkTuning(host).configure({ streamShaper: this.#createStandInShaper() })
   }
 
   /**
@@ -94,13 +97,13 @@ class Loader {
 
   /** True in a call, a game or a chat, for which bulk streams must make way. */
   get #isInteractive(): boolean {
-    const { messageAtMs, datagramAtMs, isRealtime } = getLinkTuning(this.#host).activity
+    const { messageAtMs, datagramAtMs } = getLinkTuning(this.#host).activity
     const isChatting = this.#chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
 
     // We take recent unreliable messages (datagrams) as the sign of a game.
     const isPlaying = nowMs() < datagramAtMs + LIVE_MS
 
-    return isRealtime || isPlaying || isChatting
+    return this.isInCall() || isPlaying || isChatting
   }
 
   /** Treats the application's reliable messages as a chat, until the signal is aborted. */

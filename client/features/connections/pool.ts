@@ -14,9 +14,9 @@ import type { ConnectionSettings } from '../../../protocol/features/connections/
 import {
   type Alarm,
   type Endpoint,
-  extendCore,
   type FeatureHost,
   getLinks,
+  getLinkTuning,
   isServer,
   MachineRunner,
   nowMs,
@@ -98,7 +98,9 @@ export class Pool {
    * for connections that are still opening.
    */
   onSettingsChanged(): void {
-    extendCore(this.#host, { featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
+    getLinkTuning(this.#host).configure({
+      featureLinksMax: this.#machine.linksMax + CONNECTING_MAX,
+    })
     this.#runner.dispatch({ kind: 'wake' })
   }
 

@@ -8,7 +8,6 @@ import {
   checkOptions,
   distinctRecipients,
   enableFeature,
-  extendCore,
   getApplicationRoom,
   getFeatureHost,
   getOpenHandle,
@@ -20,7 +19,7 @@ import {
   SharedResource,
   type Waypost,
 } from '../../host/index.ts'
-import { enableConnections } from '../connections/index.ts'
+import { enableConnections, yieldToCalls } from '../connections/index.ts'
 import type { CallEvents, RoomCall, ShareOptions } from './api.ts'
 import type { CallStatus } from './call.ts'
 import { getCallHandles } from './call-streams.ts'
@@ -128,7 +127,7 @@ function answerCalls(waypost: Waypost): void {
   const calls = getCalls(waypost)
   const rooms = getRooms(host)
 
-  extendCore(host, { hasRealtimeTraffic: () => calls.isActive })
+  yieldToCalls(waypost, () => calls.isActive)
   rooms.onMembersChange(() => calls.updateCalls())
   host.peers.onMessage((from, bytes) => calls.receive(from, bytes))
   host.signal.addEventListener('abort', () => calls.close(), { once: true })

@@ -20,8 +20,8 @@ import {
   type EdgeAccess,
   type FeatureHost,
   getAccount,
+  getClientHandle,
   getEdges,
-  hasFeature,
   oncePer,
 } from '../../host/index.ts'
 import { requestDirectory } from './requests.ts'
@@ -123,7 +123,7 @@ export class Enroller {
 
     // A client that uses mail learns from its mailbox when it has lost its access.
     edges.on('accessInDoubt', () => {
-      if (!hasFeature(this.#host, 'mail')) {
+      if (!getClientHandle(this.#host.waypost, 'users').features.has('mail')) {
         this.#recheckAccess()
       }
     })

@@ -1,7 +1,7 @@
 // Tests how a tab recognises the messages that the leader offers again, and cancels its own.
 
 import { expect, it, vi } from 'vitest'
-import type { FeatureHost } from '../../../client/host/index.ts'
+import type { FeatureHost, RouterPort } from '../../../client/host/index.ts'
 import type { TabContext } from '../../../client/mail/context.ts'
 import type { Mail } from '../../../client/mail/mail.ts'
 import { Deliveries } from '../../../client/mail/receiving/deliveries.ts'
@@ -76,7 +76,7 @@ it('cancels a message even if mail at first fails to start', async () => {
     .fn(async () => ({ cancel }) as unknown as Mail)
     .mockRejectedValueOnce(new Error('the code did not load'))
   const host = { report: { failure: () => () => {} } }
-  const router = new ChannelRouter(host as unknown as FeatureHost, startMail)
+  const router = new ChannelRouter(host as unknown as FeatureHost, {} as RouterPort, startMail)
 
   router.cancel('first')
   expect(await router.tryToStartMail()).toBeUndefined()

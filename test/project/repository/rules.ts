@@ -306,7 +306,7 @@ function tierProblem(path: string, target: string): string | undefined {
 }
 
 const isClientBase = (path = '') => areaOf(path) === 'client' && locate(path).tier === 'base'
-const CORE_ENTRIES = ['client/host/index.ts', 'client/host/internals.ts']
+const CORE_ENTRY = 'client/host/index.ts'
 
 /**
  * The further files that two features import. Both create clients, and a server must be able to
@@ -321,9 +321,7 @@ const BESIDE_ENTRY: Readonly<Record<string, readonly string[]>> = {
   ],
 }
 
-/**
- * A client feature may import only two files from the core. They document what features may use.
- */
+/** A client feature may import only one file from the base, which lists what features may use. */
 export const coreEntry: Rule = (sources) =>
   sources
     .filter(({ path }) => areaOf(path) === 'client' && featureOf(path) !== undefined)
@@ -332,16 +330,12 @@ export const coreEntry: Rule = (sources) =>
         const target = targetOf(source, specifier) ?? ''
         const isGuarded = isClientBase(target) || target.startsWith(CLIENT_STARTUP)
         const isExempt = BESIDE_ENTRY[featureOf(source.path) ?? '']?.includes(target)
-        if (!isGuarded || isExempt || CORE_ENTRIES.includes(target)) {
+        if (!isGuarded || isExempt || target === CORE_ENTRY) {
           return []
         }
 
         return [
-          violation(
-            source.path,
-            line,
-            `features may import only ${CORE_ENTRIES.join(' and ')}, not ${target}`,
-          ),
+          violation(source.path, line, `features may import only ${CORE_ENTRY}, not ${target}`),
         ]
       }),
     )

@@ -15,7 +15,7 @@ import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/err
 import { orAborted, SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
 import { problemError } from '../../../../protocol/features/documents/problems.ts'
-import { getFeatureHost, withTabLock } from '../../../host/index.ts'
+import { getFeatureHost } from '../../../host/index.ts'
 import {
   type Attachment,
   type AttachmentCallOptions,
@@ -30,6 +30,7 @@ import {
 } from '../../attachments/index.ts'
 import type { Replica } from '../replica.ts'
 import { queueFolder } from '../storage/keys.ts'
+import { withTabLock } from '../storage/with-tab-lock.ts'
 
 const ACTIVITY = 'uploading attached files'
 

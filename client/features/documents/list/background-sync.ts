@@ -21,7 +21,6 @@ import {
   leaseClockMs as clockIncludingSleepMs,
   getEdges,
   wallClockMs,
-  withTabLock,
 } from '../../../host/index.ts'
 import {
   type DocumentAccess,
@@ -33,6 +32,7 @@ import { parseId } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
 import { FOLDERS } from '../storage/keys.ts'
+import { withTabLock } from '../storage/with-tab-lock.ts'
 import { runSync, syncCatalogue } from './catalogue.ts'
 import type { CatalogueItem } from './notes.ts'
 
