@@ -26,6 +26,8 @@ export interface ClientFeatures {
   readonly extensions: Extensions
   readonly status: FeatureStatus
 
+  /** Tells the features what the application sends with `waypost.channel()`. */
+  readonly onSend: SendListener
   readonly peers: {
     /** Passes a message to its feature. Returns false if the feature counts as absent. */
     receive(from: Endpoint, message: Uint8Array): boolean
@@ -169,7 +171,6 @@ export interface MessageRouter {
   receive(message: LinkedMessage, deliver: () => void): void
   /** Called when the application adds a listener to one of the client's channels. */
   listenerAdded(event: string): void
-  readonly onSend: SendListener
 }
 
 /** An outgoing message that the router is to deliver. */

@@ -40,7 +40,7 @@ export type {
 
 // A feature's host, and the client before it has one.
 export type { EdgeAccess, FeatureHost } from './feature-host.ts'
-export { extendCore, getExtensions, getFeatureHost } from './feature-registry.ts'
+export { extendCore, getExtensions, getFeatureHost, watchSends } from './feature-registry.ts'
 export type { FeatureStatus } from '../core/base/status-report.ts'
 export {
   ClientHandle,

@@ -12,7 +12,8 @@ import type { MailState } from './keys/state.ts'
 import type { Mailboxes } from './mailboxes/mailboxes.ts'
 import type { DeviceLists } from './sending/device-lists.ts'
 import type { EnvelopeWriter } from './sending/envelope-writer.ts'
-import type { FromLeader, MailTabs, ToLeader } from './tabs/channel.ts'
+import type { MailTabs } from './tabs/channel.ts'
+import type { FromLeader, ToLeader } from './tabs/messages.ts'
 
 interface CommonContext {
   readonly host: FeatureHost

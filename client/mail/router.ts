@@ -160,7 +160,6 @@ export class ChannelRouter implements MessageRouter {
   readonly #receiving = new SerialQueue()
   /** What mail's history has asked for before mail had started. */
   readonly #earlyCalls: ((mail: Mail) => void)[] = []
-  readonly #sendListeners = new Set<MessageRouter['onSend']>()
   #mail: Mail | undefined
   /** Why the last attempt to start mail failed. */
   #startError: unknown
@@ -281,18 +280,6 @@ export class ChannelRouter implements MessageRouter {
   }
 
   // ---- for mail's history -----------------------------------------------------------------------
-
-  readonly onSend: MessageRouter['onSend'] = (...call) => {
-    for (const listener of this.#sendListeners) {
-      listener(...call)
-    }
-  }
-
-  /** Reports each call of `send()` in this tab. Returns a function that stops this. */
-  watchSendCalls(listener: MessageRouter['onSend']): () => void {
-    this.#sendListeners.add(listener)
-    return () => this.#sendListeners.delete(listener)
-  }
 
   /**
    * Reports the id of each message that has left this device, from any tab, until the signal

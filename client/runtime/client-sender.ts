@@ -193,7 +193,7 @@ export class ClientSender implements ChannelOwner {
 
   /** The callback through which features observe each `send()`, once a feature is open. */
   get onSend(): ChannelOwner['onSend'] {
-    return this.#router?.onSend
+    return this.#handle.client?.features?.onSend
   }
 
   get isClosed(): boolean {

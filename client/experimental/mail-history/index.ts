@@ -35,6 +35,7 @@ import {
   sendToEach,
   type To,
   type Waypost,
+  watchSends,
   whenReady,
   within,
 } from '../../host/index.ts'
@@ -289,14 +290,14 @@ class History<Content> implements MailHistory<Content> {
       store.recordOutcome(id, state === 'handled' ? 'delivered' : state, error),
     )
 
-    const stopSends = findRouter(host)?.watchSendCalls((channelName, content, to, sending) => {
+    const stopSends = watchSends(host, (channelName, content, to, sending) => {
       if (channelName === name) {
         this.#recordSend(content, to, sending)
       }
     })
 
     document.signal.addEventListener('abort', () => {
-      stopSends?.()
+      stopSends()
       stopMessages()
       stopReceipts()
     })

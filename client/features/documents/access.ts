@@ -30,14 +30,13 @@ import {
   type EdgeAccess,
   type FeatureHost,
   getEdges,
-  getExtensions,
   getFeatureHost,
   getReplacement,
   type Identity,
   loadCode,
 } from '../../host/index.ts'
-import { type DocumentTarget, type DocumentUrl, parseId } from './document-url.ts'
-import { derivePasswordSeed, FOLDERS, queueFolder } from './storage/keys.ts'
+import { type DocumentUrl, parseId } from './document-url.ts'
+import { FOLDERS, queueFolder } from './storage/keys.ts'
 
 export interface DocumentAccess {
   readonly id: Uint8Array
@@ -95,15 +94,6 @@ export interface DocumentOrigin {
   readonly room?: string
 }
 
-/** The document to which a target has led. */
-export interface FoundDocument {
-  readonly access: DocumentAccess
-  readonly origin: DocumentOrigin
-
-  /** True if this device has erased the document, which therefore needs no initial content. */
-  readonly wasDeleted?: boolean
-}
-
 /**
  * A document's log lives on one edge, so documents always use the first, even if rooms fail over.
  */
@@ -111,51 +101,7 @@ export function getDocumentEdge(host: FeatureHost): EdgeAccess {
   return getEdges(host).configured[0] as EdgeAccess
 }
 
-/** Only a room without a password, or an inherited name, may need the edge. */
-export async function findAccess(
-  host: FeatureHost,
-  target: DocumentTarget,
-): Promise<FoundDocument> {
-  const { name = '', url, room, password } = target
-
-  if (url !== undefined) {
-    return { access: await deriveMemberAccess(host, url), origin: { invitedTo: url.name ?? '' } }
-  }
-
-  if (room !== undefined) {
-    const seed = await derivePasswordSeed(host.waypost, host.self.network, target)
-    const access = await findRoomAccess(host, { name: room, password }, seed)
-
-    return { access, origin: seed ? { room, seed } : { room } }
-  }
-
-  // Opening the name of a document that this device has erased must not create it again. Without
-  // `creation`, the edge tells us whether it is still deleted.
-  const access = await findNamedAccess(host, name)
-  const { creation: _, ...withoutCreation } = access
-  const wasDeleted = await hasErased(host, toBase64url(access.id))
-
-  return { access: wasDeleted ? withoutCreation : access, origin: { name }, wasDeleted }
-}
-
 // ---- private documents --------------------------------------------------------------------------
-
-/** A document that this identity has inherited from an earlier one keeps its old id. */
-async function findNamedAccess(host: FeatureHost, name: string): Promise<DocumentAccess> {
-  const [derived, successorMark] = await Promise.all([
-    derivePrivateAccess(host, `name ${name}`),
-    host.storage.get(FOLDERS.successor + host.self.id),
-  ])
-
-  // We may know of a predecessor from its keys, from the edge, or from an earlier visit.
-  const hasOldKeys = getReplacement(host).former.length > 0
-  if (!hasOldKeys && !getExtensions(host).hasPredecessor?.() && successorMark === undefined) {
-    return derived
-  }
-
-  const { findInheritedAccess } = await loadCode(() => import('./list/inheritance.ts'))
-  return findInheritedAccess(host, name, derived)
-}
 
 /**
  * Derives the access to a document that this identity creates. The label, such as `name notes`,
@@ -325,6 +271,8 @@ function parseGrant(text: string): Grant | undefined {
     ? grant
     : undefined
 }
+
+// ---- erased documents ---------------------------------------------------------------------------
 
 /** Resolves to true if this device has seen the document's deletion, and has no copy left. */
 export async function hasErased(host: FeatureHost, id: string): Promise<boolean> {

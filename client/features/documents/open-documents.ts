@@ -27,8 +27,9 @@ import {
   type Waypost,
   wallClockMs,
 } from '../../host/index.ts'
-import { type DocumentAccess, type FoundDocument, findAccess, getDocumentEdge } from './access.ts'
+import { type DocumentAccess, getDocumentEdge } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
+import { type FoundDocument, findAccess } from './find-access.ts'
 import { CatalogueNotes } from './list/notes.ts'
 import { LocalDocument } from './local-document.ts'
 import { Membership } from './members/membership.ts'

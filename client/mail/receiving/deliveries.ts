@@ -10,7 +10,7 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { OWN_COPY } from '../../../protocol/mail/envelope-content.ts'
 import type { Handling } from '../../host/index.ts'
 import type { TabContext } from '../context.ts'
-import type { ReceivedMail } from '../tabs/channel.ts'
+import type { ReceivedMail } from '../tabs/messages.ts'
 
 /** How many messages a tab remembers, because a new leader repeats the latest ones. */
 const RECENT_MAX = 4_096

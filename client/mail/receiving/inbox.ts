@@ -23,7 +23,7 @@ import type { Sender } from '../../features/users/index.ts'
 import { MachineRunner } from '../../host/index.ts'
 import { type LeaderContext, OrderedTasks } from '../context.ts'
 import { IN_MESSAGES, IN_PARTS, IN_SEQUENCES } from '../storage.ts'
-import type { ToLeader } from '../tabs/channel.ts'
+import type { ToLeader } from '../tabs/messages.ts'
 
 type AckEffect = Extract<InboxEffect, { kind: 'sendAck' }>
 

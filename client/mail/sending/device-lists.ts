@@ -11,7 +11,7 @@ import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../../protocol/mail/mailbox/devices.ts'
 import type { Pins } from '../../features/users/index.ts'
 import type { ReachableEdges } from '../mailboxes/mailboxes.ts'
-import type { PeerTab } from '../tabs/channel.ts'
+import type { PeerTab } from '../tabs/messages.ts'
 
 /** How long `mayBeRemoved` waits for a new list, before it settles for an earlier one. */
 const NEW_LIST_WAIT_MS = 2_000

@@ -32,7 +32,7 @@ import {
 import { type FeatureHost, MachineRunner } from '../../host/index.ts'
 import type { LeaderContext } from '../context.ts'
 import { OUT_MESSAGES, OUT_SEQUENCES, PLAINTEXT } from '../storage.ts'
-import type { OutgoingMail } from '../tabs/channel.ts'
+import type { OutgoingMail } from '../tabs/messages.ts'
 import { TRY_LATER } from './envelope-writer.ts'
 import type { Receipts } from './receipts.ts'
 

@@ -11,7 +11,7 @@ import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 import { encodeProbe, tryDecodeProbe } from '../../../protocol/mail/probe.ts'
 import type { Endpoint } from '../../host/index.ts'
 import type { TabContext } from '../context.ts'
-import type { PeerTab } from '../tabs/channel.ts'
+import type { PeerTab } from '../tabs/messages.ts'
 
 /** How long messages wait for a tab's answer, before they go to the outbox. */
 const ANSWER_WAIT_MS = 2_000

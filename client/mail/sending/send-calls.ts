@@ -30,7 +30,7 @@ import {
   within,
 } from '../../host/index.ts'
 import { isTemporaryLookupError, OrderedTasks, type TabContext } from '../context.ts'
-import type { OutgoingMail, UnaddressedMail } from '../tabs/channel.ts'
+import type { OutgoingMail, UnaddressedMail } from '../tabs/messages.ts'
 import { createOwnCopy } from './outbox.ts'
 import { PeerProbes } from './peer-probes.ts'
 import type { ReceiptEvents } from './receipts.ts'

@@ -13,7 +13,7 @@ import {
 import { MachineRunner } from '../../host/index.ts'
 import { isTemporaryLookupError, type LeaderContext } from '../context.ts'
 import { type StoredUnaddressed, UNADDRESSED } from '../storage.ts'
-import type { OutgoingMail, UnaddressedMail } from '../tabs/channel.ts'
+import type { OutgoingMail, UnaddressedMail } from '../tabs/messages.ts'
 import { createOwnCopy, type MailOutbox } from './outbox.ts'
 import type { Receipts } from './receipts.ts'
 

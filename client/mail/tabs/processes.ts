@@ -18,7 +18,7 @@ import {
   storageBelow,
 } from '../../host/index.ts'
 import type { Changes } from '../storage.ts'
-import type { TabMessage } from './channel.ts'
+import type { TabMessage } from './messages.ts'
 
 /** Maps each member's number to the id of its process. */
 const MEMBERS = 'members/'

@@ -4,7 +4,7 @@
 import { statSync } from 'node:fs'
 import { expect, it, vi } from 'vitest'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
-import type { TabMessage } from '../../../client/mail/tabs/channel.ts'
+import type { TabMessage } from '../../../client/mail/tabs/messages.ts'
 import { ProcessChannel } from '../../../client/mail/tabs/processes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { directory } from '../../core/identity/identity-directory.ts'

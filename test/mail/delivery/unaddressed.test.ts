@@ -6,7 +6,7 @@ import type { MailOutbox } from '../../../client/mail/sending/outbox.ts'
 import type { Receipts } from '../../../client/mail/sending/receipts.ts'
 import { Unaddressed } from '../../../client/mail/sending/unaddressed.ts'
 import { UNADDRESSED } from '../../../client/mail/storage.ts'
-import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tabs/channel.ts'
+import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tabs/messages.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { OUTBOX_BYTES_MAX } from '../../../protocol/mail/outbox/types.ts'
 

@@ -281,6 +281,14 @@ const CAUGHT: readonly Case[] = [
     },
   },
   {
+    rule: 'cycles',
+    what: 'a cycle through a type inside a feature',
+    files: {
+      'client/mail/a.ts': `import './b.ts'`,
+      'client/mail/b.ts': `import type { A } from './a.ts'`,
+    },
+  },
+  {
     rule: 'siblings',
     what: 'a machine importing its sibling',
     files: { 'protocol/a/machine.ts': `import '../b/wire.ts'`, 'protocol/b/machine.ts': '' },

@@ -491,19 +491,32 @@ export const contract: Rule = (sources) => {
   return found
 }
 
+/** The parts of these classes call their owner, and so may import its type. */
+const OWNERS_OF_PARTS = [
+  'client/features/connections/paths/probes.ts',
+  'client/features/documents/replica.ts',
+  'client/features/node/connector.ts',
+  'client/features/users/users.ts',
+]
+
+/** Opening a document may load these on demand, and they open other documents in turn. */
+const RECURSIVE_OPENERS = [
+  'client/features/documents/list/background-sync.ts',
+  'client/features/documents/list/inheritance.ts',
+]
+
 /**
- * Forbids import cycles, including those through type-only and dynamic imports. Only inside one of
- * the client's features may those point back, so that a part can name the type of its owner.
+ * Forbids import cycles, including those through type-only and dynamic imports. The two lists above
+ * are the only exceptions.
  */
 export const cycles: Rule = (sources) => {
   const known = new Set(sources.map(({ path }) => path))
   const targets = new Map(
     sources.map((source) => {
-      const isFeature = areaOf(source.path) === 'client' && featureOf(source.path) !== undefined
-      const folder = isFeature ? `${locate(source.path).folder}/` : undefined
-      const all = importsOf(source).map(({ specifier, isStatic }) => {
-        const target = targetOf(source, specifier)
-        return !isStatic && folder !== undefined && target?.startsWith(folder) ? undefined : target
+      const all = importsOf(source).map(({ specifier, isStatic, isTypeOnly }) => {
+        const target = targetOf(source, specifier) ?? ''
+        const exceptions = isTypeOnly ? OWNERS_OF_PARTS : RECURSIVE_OPENERS
+        return !isStatic && exceptions.includes(target) ? undefined : target
       })
 
       return [

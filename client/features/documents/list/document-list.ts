@@ -17,9 +17,10 @@ import {
   wallClockMs,
   within,
 } from '../../../host/index.ts'
-import { type DocumentAccess, findAccess } from '../access.ts'
+import type { DocumentAccess } from '../access.ts'
 import type { ListedDocument, ListListener, ListOptions } from '../api.ts'
 import { formatUrl, parseId, parseTarget, parseUrl } from '../document-url.ts'
+import { findAccess } from '../find-access.ts'
 import { reportUncaught } from '../local-document.ts'
 import type { Membership } from '../members/membership.ts'
 import { Sharing } from '../members/sharing.ts'
