@@ -1,6 +1,7 @@
 // The DHT and peer exchange deal with peers, while the host reports each of their endpoints.
 
-import type { Endpoint, PeerId } from '../host/index.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { Endpoint } from '../host/index.ts'
 
 /**
  * Adapts a handler for `peers.onChange` so that it is called only when a peer's first endpoint

@@ -1,5 +1,5 @@
 // Lets Node processes that share an identity exchange the messages that browser tabs send each
-// other (channel.ts). A BroadcastChannel does not reach other processes, so the messages travel
+// other (messages.ts). A BroadcastChannel does not reach other processes, so the messages travel
 // through the identity's storage, which is already shared, encrypted and ordered.
 //
 // Each client becomes a member by taking the lowest free number, and holds a lock named after that
