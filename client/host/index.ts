@@ -81,6 +81,7 @@ export {
   parseRecipient,
   toContact,
 } from '../core/base/endpoint.ts'
+export { perPeer } from './feature-peers.ts'
 export { openStream } from './open-stream.ts'
 export type { WaypostStream } from '../core/streams/stream.ts'
 export { meet, type Meeting, type SelectiveMeeting } from './meet.ts'

@@ -35,9 +35,9 @@ import {
   getConnectivity,
   getFeatureHost,
   MachineRunner,
+  perPeer,
   type Waypost,
 } from '../../host/index.ts'
-import { perPeer } from '../per-peer.ts'
 import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
 import {
   providedKeyToItem,

@@ -28,8 +28,8 @@ import type {
   PeerExchangeInput,
   Verification,
 } from '../../../protocol/experimental/peer-exchange/types.ts'
-import { type KnownPeer, ownEdges, perPeer } from '../../dht/index.ts'
-import { type FeatureHost, getLinks, MachineRunner, nowMs } from '../../host/index.ts'
+import { type KnownPeer, ownEdges } from '../../dht/index.ts'
+import { type FeatureHost, getLinks, MachineRunner, nowMs, perPeer } from '../../host/index.ts'
 import {
   normalizeReferredUrl,
   offerAndSaveReferredEdges,
