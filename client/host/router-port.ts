@@ -7,8 +7,7 @@ import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import { rejectAndCount } from '../core/channels/messages.ts'
 import type { Handling } from '../core/link/handling.ts'
 import { BLOCKED_PREFIX } from '../rooms/blocked-peers.ts'
-import { getClient, type WaypostClient } from '../runtime/client.ts'
-import { decodeOrReject, isForClientChannel } from '../runtime/incoming.ts'
+import { type Client, decodeOrReject, getClient, isForClientChannel } from '../runtime/client.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /** What the core offers to the message router. */
@@ -63,7 +62,7 @@ export function createRouterPort(host: FeatureHost): RouterPort {
 
 /** Decodes a message and passes it to its channel. `handling` learns whether it was accepted. */
 function deliver(
-  client: WaypostClient,
+  client: Client,
   { from, to }: MessageParties,
   data: Uint8Array,
   via: Via,
@@ -84,7 +83,7 @@ function deliver(
   }
 }
 
-async function isBlockedInAnyTab({ parts, links }: WaypostClient, peer: PeerId): Promise<boolean> {
+async function isBlockedInAnyTab({ parts, links }: Client, peer: PeerId): Promise<boolean> {
   // Only a persistent identity has other tabs. They record whom they block in the shared storage.
   const sharedStorage = parts.isPersistent ? parts.storage : undefined
   if (sharedStorage === undefined) {

@@ -9,9 +9,9 @@ import {
   distinctRecipients,
   enableFeature,
   getApplicationRoom,
+  getAppRoom,
   getFeatureHost,
   getOpenHandle,
-  getOpenRoom,
   getRooms,
   OpenHandle,
   oncePer,
@@ -53,7 +53,7 @@ const getCalls = oncePer((waypost: Waypost) => new Calls(getFeatureHost(waypost,
 export function openCall<Presence extends object = DeclaredPresence>(
   room: Room<Presence>,
 ): RoomCall<Presence> {
-  const { waypost, name, shared } = getOpenRoom(room, 'openCall')
+  const { waypost, name, shared } = getAppRoom(room, 'openCall')
   if (hasWebRtc()) {
     // This slows down bulk transfers, so that they do not delay a call.
     enableConnections(waypost)

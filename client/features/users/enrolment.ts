@@ -123,7 +123,7 @@ export class Enroller {
 
     // A client that uses mail learns from its mailbox when it has lost its access.
     edges.on('accessInDoubt', () => {
-      if (!getClientHandle(this.#host.waypost, 'users').features.has('mail')) {
+      if (!getClientHandle(this.#host.waypost, 'users').enabledFeatures.has('mail')) {
         this.#recheckAccess()
       }
     })
