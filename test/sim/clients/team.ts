@@ -44,6 +44,8 @@ export interface TeamOptions {
   readonly seed?: number
   /** Settings of the edge. */
   readonly vars?: Readonly<Record<string, unknown>>
+  /** Further files whose exports join `team.sdk`, for code that other tests need not load. */
+  readonly entries?: readonly string[]
 }
 
 /**
@@ -56,7 +58,7 @@ export interface TeamOptions {
  * await team.until(() => notes.state === 'online')
  */
 export async function startTeam(options: TeamOptions = {}): Promise<Team> {
-  const instantiate = await compileProduct(ENTRIES, SIZES)
+  const instantiate = await compileProduct([...ENTRIES, ...(options.entries ?? [])], SIZES)
   const product = instantiate({ ...browserGlobals(), toyCrypto: toyCrypto(SIZES) })
 
   return new Team(product as Sdk & EdgeCode, options)
