@@ -47,7 +47,7 @@ const createValue = () => crypto.getRandomValues(new Uint8Array(RECORD_BYTES))
 
 async function openOurStore(stack: AsyncDisposableStack, port: number): Promise<Store> {
   const visitor = new Visitor()
-  const dht = await openDht(stack.use(await visitor.connect(port)), { mesh: false })
+  const dht = await openDht(stack.use(await visitor.connect(port)), { mesh: false }).ready
 
   return {
     put: (value) => visitor.does(() => dht.put(value)),

@@ -16,7 +16,7 @@ declare global {
 }
 
 const room = createClient({ edge: '/edge' }).room('training')
-const compute = await openCompute(room)
+const compute = await openCompute(room).ready
 
 let before: Float32Array | undefined
 let weights: Float32Array | undefined

@@ -99,7 +99,7 @@ const APPS = {
 
   async dht(options: AppOptions) {
     const waypost = await connect(options)
-    const dht = await openDht(waypost)
+    const dht = await openDht(waypost).ready
 
     return {
       id: waypost.id,

@@ -11,12 +11,12 @@ declare global {
 
 run(async (query) => {
   const waypost = createClient({ edge: '/edge' })
-  const dht = await openDht(waypost, query.has('mesh') ? { mesh: true } : {})
+  const dht = await openDht(waypost, query.has('mesh') ? { mesh: true } : {}).ready
   return dht.get
 })
 
 globalThis.addMeshNode = async () => {
-  const dht = await openDht(createClient({ edge: '/edge' }), { mesh: true })
+  const dht = await openDht(createClient({ edge: '/edge' }), { mesh: true }).ready
 
   // An announcement waits for the node's proof of work.
   await dht.announce({})

@@ -11,12 +11,9 @@ import {
   type BalancedRequest,
   type BalancerStrategy,
   LoadBalancer,
-  STRATEGIES,
 } from '../../protocol/dht/balancer.ts'
-import { isCapability } from '../../protocol/dht/records/announcement.ts'
 import {
   type ApplicationRoom,
-  checkChoice,
   checkDuration,
   checkOptions,
   type FeatureHost,
@@ -66,17 +63,8 @@ export class RoomBalancer {
   #hasNewMembers = false
 
   constructor(setup: BalancerSetup) {
-    const { capability, strategy } = setup
-    checkChoice('openBalancer: strategy', strategy, Object.keys(STRATEGIES))
-
-    if (!isCapability(capability)) {
-      throw new RangeError(
-        `openBalancer: capability must be a short lowercase name such as 'gpu', not '${capability}'`,
-      )
-    }
-
     this.#setup = setup
-    this.#machine = new LoadBalancer(strategy, Math.random)
+    this.#machine = new LoadBalancer(setup.strategy, Math.random)
   }
 
   get peers(): readonly PeerId[] {

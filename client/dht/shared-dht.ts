@@ -5,11 +5,12 @@ import { lazy } from '../../protocol/core/base/promises.ts'
 import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
 import {
   checkOptions,
+  type FeatureHandle,
   type FeatureHost,
+  type HandleEvents,
   isServer,
   loadCode,
   missingFeatureError,
-  type OpenHandle,
   within,
 } from '../host/index.ts'
 import type { DhtCallOptions, DhtCalls, KnownPeer, PeersOptions } from './api.ts'
@@ -31,7 +32,9 @@ export interface DhtExtension {
 
 export class SharedDht {
   /** The calls for other features, which have no handle. */
-  readonly calls = this.createCalls()
+  readonly calls: DhtCalls = SharedDht.createCalls({
+    call: (_, options, work) => work(this, options as NonNullable<typeof options>),
+  })
   readonly #host: FeatureHost
   readonly #joinMeshOnce = lazy(() => this.#joinMesh())
   /** A page does not connect its visitor to strangers unless the application asks for that. */
@@ -63,19 +66,13 @@ export class SharedDht {
     return this.#client?.announcement
   }
 
-  /** Returns the DHT's calls. With a `handle`, they end when that handle closes. */
-  createCalls(handle?: OpenHandle): DhtCalls {
-    const guard = <Options extends DhtCallOptions, Result>(
-      method: keyof DhtCalls,
-      options: Options | undefined,
-      work: (guarded: Options | undefined) => Promise<Result>,
-    ) => (handle ? handle.guard(method, options, work) : work(options))
-
+  /** Returns the DHT's calls, which wait for the handle, and end when it closes. */
+  static createCalls(handle: Pick<FeatureHandle<HandleEvents, SharedDht>, 'call'>): DhtCalls {
     const call = <Options extends DhtCallOptions, Result>(
       method: keyof DhtCalls,
       options: Options | undefined,
       action: (dht: DhtClient, options: Options) => Promise<Result>,
-    ) => guard(method, options, (guarded) => this.#call(method, guarded, action))
+    ) => handle.call(method, options, (shared, guarded) => shared.#call(method, guarded, action))
 
     return {
       put: (bytes, options) => call('put', options, (dht, limited) => dht.put(bytes, limited)),
@@ -97,7 +94,8 @@ export class SharedDht {
         call('findPeer', options, (dht, limited) => dht.findPeer(peer, limited)),
       announce: (about, options) =>
         call('announce', options, (dht, limited) => dht.announce(about, limited)),
-      peers: (options) => guard('peers', options, (guarded) => this.#findPeers(guarded)),
+      peers: (options) =>
+        handle.call('peers', options, (shared, guarded) => shared.#findPeers(guarded)),
     }
   }
 

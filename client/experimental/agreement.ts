@@ -8,6 +8,7 @@ export type {
   MemberList,
   OpenProposal,
   Proposal,
+  ReadyAgreement,
   UpdateMembersOptions,
   VerifiedDecision,
 } from './agreement/index.ts'

@@ -56,7 +56,7 @@ export {
 } from '../runtime/client-handle.ts'
 
 // Handles, events and argument checks, for an API that behaves like the core's.
-export { openHandle, type Resource, shareResource } from './open-handle.ts'
+export { type FeatureHandle, type Resource, shareResource } from './share-resource.ts'
 export {
   delayClose,
   getOpenHandle,

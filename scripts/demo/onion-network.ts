@@ -55,7 +55,7 @@ export async function startOnionNetwork(options: OnionNetworkOptions): Promise<v
     return ticksLeft >= HOP_LEAD_TICKS.min && ticksLeft <= HOP_LEAD_TICKS.max
   })
   await Promise.all(
-    hops.map(({ waypost, layer }) => openPrivateRoutes(waypost, { hop: layer, ...PATIENT })),
+    hops.map(({ waypost, layer }) => openPrivateRoutes(waypost, { hop: layer, ...PATIENT }).ready),
   )
 
   const users = await Promise.all(Array.from({ length: USERS }, () => connect()))
@@ -69,7 +69,7 @@ export async function startOnionNetwork(options: OnionNetworkOptions): Promise<v
   )
   onProgress(`the edge lists ${hops.length} hops`)
 
-  await Promise.all(users.map((user) => openPrivateRoutes(user, { hop: false, ...PATIENT })))
+  await Promise.all(users.map((user) => openPrivateRoutes(user, { hop: false, ...PATIENT }).ready))
   const list = await untilList(
     options,
     'the hops have enough users',
@@ -80,7 +80,7 @@ export async function startOnionNetwork(options: OnionNetworkOptions): Promise<v
 
 /** Opens a user's routes, and waits until they can carry messages. */
 export async function openReadyRoutes(waypost: ReadyWaypost): Promise<PrivateRoutes> {
-  const routes = await openPrivateRoutes(waypost, { hop: false, ...PATIENT })
+  const routes = await openPrivateRoutes(waypost, { hop: false, ...PATIENT }).ready
   const deadline = AbortSignal.timeout(PATIENT.timeoutMs)
 
   while (!routes.status().isReady) {

@@ -123,8 +123,8 @@ const content: Step = {
     narrator.highlight([owner, reader])
 
     const [ownerDht, dht] = await Promise.all([
-      openDht(owner.waypost, { mesh: true }),
-      openDht(reader.waypost, { mesh: true }),
+      openDht(owner.waypost, { mesh: true }).ready,
+      openDht(reader.waypost, { mesh: true }).ready,
     ])
     const bytes = randomBytes(600_000)
     await owner.waypost.room('library', PATIENT).ready
@@ -199,12 +199,16 @@ const dag: Step = {
 
     const members = servers.map(({ waypost }) => waypost.id)
     const agreements = await Promise.all(
-      servers.map(async ({ waypost }) =>
-        openAgreement(await waypost.room('servers', PATIENT).ready, { members, ...PATIENT }),
+      servers.map(
+        async ({ waypost }) =>
+          openAgreement(await waypost.room('servers', PATIENT).ready, { members, ...PATIENT })
+            .ready,
       ),
     )
 
-    const states = await Promise.all(agreements.map((each) => openNetworkState(each, PATIENT)))
+    const states = await Promise.all(
+      agreements.map((each) => openNetworkState(each, PATIENT).ready),
+    )
     const linksIn = ({ data }: NetworkState) =>
       sum([...data.values()].map(({ links }) => Object.keys(links).length))
     await narrator.untilAll(
@@ -278,8 +282,9 @@ const training: Step = {
     narrator.highlight(trainers)
 
     const computes = await Promise.all(
-      trainers.map(async ({ waypost }) =>
-        openCompute(await waypost.room('training', PATIENT).ready, PATIENT),
+      trainers.map(
+        async ({ waypost }) =>
+          openCompute(await waypost.room('training', PATIENT).ready, PATIENT).ready,
       ),
     )
     await narrator.untilAll(
@@ -473,11 +478,12 @@ const balancing: Step = {
         return name
       })
 
-      await (await openDht(waypost)).announce({ capabilities: ['render'] }, PATIENT)
+      await (await openDht(waypost).ready).announce({ capabilities: ['render'] }, PATIENT)
     }
 
     const room = await phone.waypost.room('renderers', PATIENT).ready
     const balancer = await openBalancer(room, 'render', { strategy: 'round-robin', ...PATIENT })
+      .ready
     const render = (options: BalancerRequestOptions) =>
       Promise.all(renderers.map(() => balancer.request('a scene', { ...PATIENT, ...options })))
     const names = await render({})

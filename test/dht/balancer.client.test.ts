@@ -33,7 +33,7 @@ async function runSample(sample: string): Promise<string[]> {
 
 async function startWorker(name: string, answer: () => unknown, capabilities = ['work']) {
   const waypost = await openClient(edge.url)
-  await (await openDht(waypost)).announce({ capabilities })
+  await (await openDht(waypost).ready).announce({ capabilities })
 
   const room = await waypost.room(name).ready
   const listener = vi.fn(answer)
@@ -54,7 +54,7 @@ it("runs the guide's samples", async () => {
 it('takes turns among the capable members, and follows them as they come and go', async () => {
   const name = newRoom()
   const room = await join(name)
-  const balancer = await openBalancer(room, 'work', { strategy: 'round-robin' })
+  const balancer = await openBalancer(room, 'work', { strategy: 'round-robin' }).ready
   expect(await codeOf(balancer.request(0))).toBe('peer-unreachable')
 
   const ada = await startWorker(name, () => 'ada')
@@ -84,7 +84,7 @@ it('repeats a request that got no answer only if it is idempotent', async () => 
     workers.push(await startWorker(name, answer))
   }
 
-  const balancer = await openBalancer(await join(name), 'work')
+  const balancer = await openBalancer(await join(name), 'work').ready
 
   expect(await codeOf(balancer.request(0))).toBe('peer-unreachable')
   expect(calls).toBe(1)
@@ -95,11 +95,9 @@ it('repeats a request that got no answer only if it is idempotent', async () => 
 
 it('rejects invalid arguments', async () => {
   const room = await join(newRoom())
-  await expect(openBalancer(room, 'Not a name')).rejects.toThrow(RangeError)
-  await expect(openBalancer(room, 'work', { strategy: 'best' as never })).rejects.toThrow(
-    'strategy',
-  )
+  expect(() => openBalancer(room, 'Not a name')).toThrow(RangeError)
+  expect(() => openBalancer(room, 'work', { strategy: 'best' as never })).toThrow('strategy')
 
-  const balancer = await openBalancer(room, 'work', { strategy: 'consistent-hash' })
+  const balancer = await openBalancer(room, 'work', { strategy: 'consistent-hash' }).ready
   await expect(balancer.request(0)).rejects.toThrow('`key`')
 })

@@ -16,7 +16,7 @@ export async function openPeer(
   options?: NodeOptions,
 ): Promise<DhtPeer> {
   const waypost = await openClient(edge, options)
-  return { id: waypost.id, waypost, dht: await openDht(waypost) }
+  return { id: waypost.id, waypost, dht: await openDht(waypost).ready }
 }
 
 /** Opens `count` peers, and resolves when all of them are in the room. */

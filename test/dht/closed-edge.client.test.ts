@@ -14,7 +14,7 @@ it('serves the DHT only to users whose token grants the dht right', async () => 
   const edge = await LocalEdge.start({ vars: CLOSED })
   onTestFinished(() => edge.stop())
   const dhtWith = async (right: 'dht' | 'join') =>
-    openDht(await openClient(edge.url, withAccess({ rights: [right] })))
+    openDht(await openClient(edge.url, withAccess({ rights: [right] }))).ready
   const [writer, reader, outsider] = [
     await dhtWith('dht'),
     await dhtWith('dht'),
@@ -40,7 +40,7 @@ it('stops fetching tokens for record renewals after a token is rejected, until a
   onTestFinished(() => void vi.restoreAllMocks())
   let secret = TOKEN_SECRET
   const token = vi.fn(() => createToken(secret, {}))
-  const dht = await openDht(await openClient(edge.url, { token }))
+  const dht = await openDht(await openClient(edge.url, { token })).ready
   const use = async (region: string) => {
     await dht.announce({ region })
     await dht.put(new Uint8Array(70_000))

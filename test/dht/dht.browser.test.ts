@@ -34,10 +34,10 @@ describe('DHT between two browsers', () => {
   it('resolves a name to what its owner published', async () => {
     const [alice, bob] = await Promise.all([joins('names'), joins('names')])
     const published = await alice.page.evaluate(async () =>
-      (await sdk.openDht(tab.waypost)).publish('profile', 'I am here'),
+      (await sdk.openDht(tab.waypost).ready).publish('profile', 'I am here'),
     )
     const resolved = await bob.page.evaluate(
-      async (id) => (await sdk.openDht(tab.waypost)).resolve(id, 'profile'),
+      async (id) => (await sdk.openDht(tab.waypost).ready).resolve(id, 'profile'),
       alice.id,
     )
     expect(resolved).toEqual({ value: 'I am here', ...published })
@@ -64,7 +64,7 @@ describe('DHT between two browsers', () => {
     const [alice, bob] = [await joins('library'), await joins('lobby')]
     const { cid, digest } = await putFile(alice)
     await alice.page.evaluate(async () =>
-      (await sdk.openDht(tab.waypost)).announce({ rooms: ['library'] }),
+      (await sdk.openDht(tab.waypost).ready).announce({ rooms: ['library'] }),
     )
     expect(await getFile(bob, cid)).toBe(digest)
     const { rooms } = await bob.report()

@@ -19,7 +19,7 @@ const WITH_CLIENT = `import { createClient } from 'waypost'
 import { openDht } from 'waypost/dht'
 const { identity } = JSON.parse(decodeURIComponent(location.search.slice(1)))
 const waypost = createClient({ edge: location.hash.slice(1), identity })
-openDht(waypost).then((dht) => Object.assign(globalThis, { waypost, dht }))`
+openDht(waypost).ready.then((dht) => Object.assign(globalThis, { waypost, dht }))`
 
 const WITHOUT_CLIENT = `import { createDhtReader } from 'waypost/dht/reader'
 globalThis.dht = createDhtReader({ edge: location.hash.slice(1) })`

@@ -219,7 +219,7 @@ class Journey {
     this.#publisher = publisher.id
 
     try {
-      const dht = await openDht(publisher)
+      const dht = await openDht(publisher).ready
       await dht.publish(NAME, this.#content, { ...LIMITS, ttlMs: LIFETIME_MS })
     } catch (error) {
       if (this.#hasUsersToken && hasErrorCode(error, 'not-allowed')) {
@@ -279,7 +279,7 @@ class Journey {
   }
 
   async readRecord(): Promise<Result> {
-    const dht = await openDht(await this.#connect())
+    const dht = await openDht(await this.#connect()).ready
     const { value } = await dht.resolve(this.#publisher, NAME, LIMITS)
     this.#requireContent(value)
 

@@ -43,24 +43,30 @@ interface AgreementParts {
   readonly claims: Claims
 }
 
-/** Maps each object that `openAgreement` has returned to its interface for features. */
-const accessByHandle = new WeakMap<object, AgreementAccess>()
+/** What is behind an object that `openAgreement` has returned. */
+interface OpenAgreement {
+  readonly waypost: Waypost
+  /** The room in which the members meet. */
+  readonly name: string
+  /** Call this only once the agreement is ready. */
+  getAccess(): AgreementAccess
+}
 
-/** Lets the features to which the application passes `agreement` find its `access`. */
-export function registerAccess(agreement: object, access: AgreementAccess): void {
-  accessByHandle.set(agreement, access)
+const openAgreements = new WeakMap<object, OpenAgreement>()
+
+/** Lets the features to which the application passes `agreement` use it. */
+export function registerAgreement(agreement: object, open: OpenAgreement): void {
+  openAgreements.set(agreement, open)
 }
 
 /** For features only. `caller` names the public function in the error message. */
-export function getAgreementAccess(agreement: object, caller: string): AgreementAccess {
-  const access = accessByHandle.get(agreement)
-  if (access === undefined) {
-    throw new TypeError(
-      `${caller}: the first argument must be an agreement, from await openAgreement()`,
-    )
+export function getOpenAgreement(agreement: object, caller: string): OpenAgreement {
+  const open = openAgreements.get(agreement)
+  if (open === undefined) {
+    throw new TypeError(`${caller}: the first argument must be an agreement, from openAgreement()`)
   }
 
-  return access
+  return open
 }
 
 export function createAccess(

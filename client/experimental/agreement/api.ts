@@ -8,7 +8,14 @@
 // the peers that are preferred as hubs.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../host/index.ts'
+import type {
+  CallOptions,
+  Handle,
+  HandleEvents,
+  HandleOptions,
+  On,
+  PeerId,
+} from '../../host/index.ts'
 
 /**
  * A list of members. Each is given by its peer id or, on a closed edge, by the id of a user who has
@@ -17,7 +24,7 @@ import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../host/i
 export type MemberList = readonly (PeerId | { readonly userId: string })[]
 
 /** The options of `openAgreement()`. */
-export interface AgreementOptions<Value = unknown> extends CallOptions {
+export interface AgreementOptions<Value = unknown> extends HandleOptions {
   /**
    * The id of the agreement to expect, which usually comes from an invitation. If it is set, any
    * other agreement is refused and no new one is founded.
@@ -44,7 +51,7 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
    * the client abstains until another one opens.
    *
    * @example
-   * const agreement = await openAgreement(room, {
+   * const agreement = openAgreement(room, {
    *   approve: ({ key, value }) => confirm(`Set ${key} to ${value}?`),
    * })
    */
@@ -66,8 +73,13 @@ export interface UpdateMembersOptions extends CallOptions {
  * `too-few-peers`. Existing decisions stay readable.
  */
 export interface Agreement<Value = unknown> extends Handle {
-  /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
-  readonly id: string
+  /** Resolves to this handle once it has verified all decisions that the edge holds. */
+  readonly ready: Promise<ReadyAgreement<Value>>
+  /**
+   * The hash of the founding record. Pass it to `verifyDecision` to check a proof. Until the
+   * agreement is ready, this is undefined, and there are no members or decisions.
+   */
+  readonly id: string | undefined
   /** All members, whether or not they vote. */
   readonly members: readonly PeerId[]
   /** The members who propose and vote. These are all members, unless you have named some. */
@@ -120,11 +132,17 @@ export interface Agreement<Value = unknown> extends Handle {
   readonly on: On<AgreementEvents<Value>>
 }
 
+/** An agreement after `await agreement.ready`, which always has an id. */
+export interface ReadyAgreement<Value = unknown> extends Agreement<Value> {
+  readonly id: string
+}
+
 /** The events of an agreement. */
 export interface AgreementEvents<Value = unknown> extends HandleEvents {
   /**
    * Emitted for every decision, including changes to `members`, and the key `device/<member>` when
-   * a vote has moved.
+   * a vote has moved. A listener that you add before the agreement is ready first gets the newest
+   * decision for each key.
    */
   decision(decision: Decision<Value | readonly PeerId[]>): void
   /**

@@ -21,7 +21,7 @@ import { AGREEMENT_PING_MS } from '../../../protocol/experimental/agreement/limi
 import { agreementObjectName } from '../../../protocol/experimental/agreement/log-object.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import type { FeatureHost, FeatureSocket, Resource } from '../../host/index.ts'
+import type { FeatureHost, FeatureSocket, OpenHandle, Resource } from '../../host/index.ts'
 import type { AgreementEvents, AgreementOptions } from './api.ts'
 import {
   differentAgreementError,
@@ -41,12 +41,18 @@ export interface EdgeListener {
 }
 
 /** The socket closes with the agreement, and a fatal error closes the agreement. */
-type Lifetime = Pick<Resource<AgreementEvents>, 'closed' | 'end'>
+type Lifetime = Pick<
+  Resource<AgreementEvents>,
+  'closed' | 'end' | 'isReady' | 'setFailure' | 'keepTrying'
+>
+
+/** The open handles, oldest first, with the options that say which agreement each one expects. */
+export type Callers = Map<Pick<OpenHandle, 'close'>, AgreementOptions>
 
 export class EdgeConnection {
   readonly #host: FeatureHost
   readonly #scope: Scope
-  readonly #options: AgreementOptions
+  readonly #callers: Callers
   readonly #lifetime: Lifetime
   readonly #socket: FeatureSocket
   /** Keeps the socket's events in order, even though checking a welcome is asynchronous. */
@@ -57,10 +63,10 @@ export class EdgeConnection {
   #listener: EdgeListener | undefined
   #isConnected = false
 
-  constructor(host: FeatureHost, scope: Scope, options: AgreementOptions, lifetime: Lifetime) {
+  constructor(host: FeatureHost, scope: Scope, callers: Callers, lifetime: Lifetime) {
     this.#host = host
     this.#scope = scope
-    this.#options = options
+    this.#callers = callers
     this.#lifetime = lifetime
 
     const query = scope.passwordTag === '' ? '' : `?tag=${scope.passwordTag}`
@@ -68,7 +74,13 @@ export class EdgeConnection {
       path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
       room: scope.name,
       onMessage: (bytes) => this.#receiveFrame(bytes),
-      onLost: () => this.#enqueue(() => this.#setConnected(false)),
+      onLost: () => {
+        this.#enqueue(() => this.#setConnected(false))
+
+        if (!lifetime.isReady) {
+          lifetime.setFailure(this.#socket.toError('unreachable'))
+        }
+      },
       onEnd: (error) => void lifetime.end(error),
     })
 
@@ -86,8 +98,8 @@ export class EdgeConnection {
   }
 
   /**
-   * Connects, and resolves to the verified founding proposal. This never rejects. A failure goes to
-   * `lifetime.end` instead, which closes the agreement with that error.
+   * Connects, and resolves to the verified founding proposal. This never rejects. A failure closes
+   * the handles with that error instead.
    */
   open(): Promise<SignedProposal> {
     this.#socket.start()
@@ -136,10 +148,26 @@ export class EdgeConnection {
   }
 
   async #receiveWelcome(welcome: Welcome): Promise<void> {
+    if (this.#acceptedId !== undefined) {
+      return this.#checkWelcome(welcome, { id: this.#acceptedId })
+    }
+
+    // One caller's wrong expectation must not close the others. Members that are given as users
+    // have to be looked up, which can fail for a while.
+    for (const [handle, options] of this.#callers) {
+      try {
+        return await this.#lifetime.keepTrying(() => this.#checkWelcome(welcome, options))
+      } catch (error) {
+        await handle.close(error as WaypostError)
+      }
+    }
+  }
+
+  async #checkWelcome(welcome: Welcome, expected: AgreementOptions): Promise<void> {
     const edgeHasAgreement = welcome.founding.length > 0
-    const mayFound = this.#expectedId === undefined
+    const mayFound = expected.id === undefined
     if (!edgeHasAgreement && mayFound) {
-      return this.#sendFounding(welcome.edge)
+      return this.#sendFounding(welcome.edge, expected)
     }
 
     // If the edge lacks the agreement that we expect, the proposal is empty and does not decode.
@@ -149,7 +177,7 @@ export class EdgeConnection {
       return this.#rejectWelcome(missingAgreementError(this.#scope.name))
     }
 
-    if (!(await this.#isExpected(founding))) {
+    if (!(await this.#isExpected(founding, expected))) {
       return this.#rejectWelcome(differentAgreementError(this.#scope.name))
     }
 
@@ -161,7 +189,7 @@ export class EdgeConnection {
   #rejectWelcome(error: WaypostError): void {
     const isStillOpening = this.#acceptedId === undefined
     if (isStillOpening) {
-      throw error // `#enqueue` closes the agreement.
+      throw error // `#receiveWelcome` closes the caller's handle.
     }
 
     // An agreement that is already open carries on without the edge, over direct links.
@@ -173,9 +201,9 @@ export class EdgeConnection {
    * Several peers may try to found the agreement at once. The edge keeps the first proposal that it
    * receives, and answers with a second welcome that holds it.
    */
-  async #sendFounding(edgeId: string): Promise<void> {
+  async #sendFounding(edgeId: string, expected: AgreementOptions): Promise<void> {
     const origin = { roomHash: await this.#hashRoom(), edgeId }
-    const { members = [this.#host.self.id], validators } = this.#options
+    const { members = [this.#host.self.id], validators } = expected
     const endpoints = this.#scope.endpoints()
     const membership = await resolveMembership(this.#host, { members, validators }, endpoints)
     const proposal = await signFounding(this.#host, origin, membership)
@@ -183,12 +211,8 @@ export class EdgeConnection {
     this.#socket.send(encodeMessage({ kind: 'proposal', proposal }))
   }
 
-  get #expectedId(): string | undefined {
-    return this.#acceptedId ?? this.#options.id
-  }
-
-  async #isExpected(founding: SignedProposal): Promise<boolean> {
-    if (this.#expectedId !== undefined && founding.id !== this.#expectedId) {
+  async #isExpected(founding: SignedProposal, expected: AgreementOptions): Promise<boolean> {
+    if (expected.id !== undefined && founding.id !== expected.id) {
       return false
     }
 
@@ -196,7 +220,7 @@ export class EdgeConnection {
       return false
     }
 
-    if (!(await hasExpectedFounders(this.#host, founding, this.#options))) {
+    if (!(await hasExpectedFounders(this.#host, founding, expected))) {
       return false
     }
 

@@ -68,17 +68,6 @@ export function haltedError(missing: readonly string[], self: string): WaypostEr
   return new WaypostError('too-few-peers', `the agreement has halted, because ${reason}`, { hint })
 }
 
-/** `cause` is the reason why the socket to the edge is not connected, if it is known. */
-export function openTimeoutError(timeoutMs: number, cause: WaypostError | undefined): WaypostError {
-  const problem = `opening the agreement took more than ${timeoutMs} ms`
-  if (cause) {
-    return new WaypostError('timeout', `${problem} (${cause.message})`, { cause, hint: cause.hint })
-  }
-
-  const hint = 'A long history needs a larger `timeoutMs`.'
-  return new WaypostError('timeout', problem, { hint })
-}
-
 export function fullError(): WaypostError {
   const problem = 'the edge has reached its storage limit for this agreement'
   return new WaypostError('too-large', problem, {

@@ -9,25 +9,29 @@ import { checkProof } from '../../../protocol/experimental/agreement/crypto/proo
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import {
   checkOptions,
-  type FeatureHost,
+  delayClose,
+  type FeatureHandle,
   getApplicationRoom,
   getFeatureHost,
+  getOpenRoom,
   type Handle,
-  type OpenHandle,
-  openHandle,
+  oncePer,
   openSuite,
+  type Resource,
   type Room,
+  shareResource,
   type Waypost,
-  whenReady,
 } from '../../host/index.ts'
+import { registerAgreement } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
+import type { Callers } from './edge-connection.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
-import type { AgreementMethods } from './methods.ts'
-import { createRoomScope, joinNetworkScope, type Scope } from './scope.ts'
+import { createMethods } from './methods.ts'
+import { createRoomScope, joinNetworkScope } from './scope.ts'
 import { SharedAgreement } from './shared-agreement.ts'
 
-export { type AgreementAccess, getAgreementAccess } from './access.ts'
+export { type AgreementAccess, getOpenAgreement } from './access.ts'
 export type {
   Agreement,
   AgreementEvents,
@@ -36,6 +40,7 @@ export type {
   MemberList,
   OpenProposal,
   Proposal,
+  ReadyAgreement,
   UpdateMembersOptions,
   VerifiedDecision,
 } from './api.ts'
@@ -43,82 +48,99 @@ export type {
 /** The part of a room that does not depend on the type of its presence. */
 type AnyRoom = Pick<Room, 'name' | keyof Handle>
 
+const EVENTS = ['decision', 'problem'] as const
+
+const getCallers = /* @__PURE__ */ oncePer((_: Resource<AgreementEvents>): Callers => new Map())
+let callCount = 0
+
 /**
- * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a
- * room, this function opens the network-wide agreement.
+ * Opens a room's agreement, and returns its handle at once. It founds the agreement if the room has
+ * none. If you pass the client instead of a room, this function opens the network-wide agreement.
+ *
+ * The handle keeps trying through outages. It closes with the room, with `not-allowed` if the edge
+ * refuses it, and with `unverified` if the agreement is not the one that the options describe.
  *
  * @example
- * const agreement = await openAgreement(room, { members: [waypost.id, peer.id] })
+ * const agreement = openAgreement(room, { members: [waypost.id, peer.id] })
  * agreement.on('decision', ({ key, value }) => console.log(key, value))
  */
-export async function openAgreement<Value = unknown>(
+export function openAgreement<Value = unknown>(
   target: AnyRoom | Waypost,
   options: AgreementOptions<Value> = {},
-): Promise<Agreement<Value>> {
+): Agreement<Value> {
   const untypedOptions = options as AgreementOptions
   checkAgreementOptions(untypedOptions)
 
-  await whenReady(target, 'openAgreement', options)
-  const { host, name, room, createScope } = resolveTarget(target)
-  const { timeoutMs, signal } = options
+  const room = isClient(target) ? undefined : target
+  const waypost = isClient(target) ? target : getOpenRoom(target, 'openAgreement').waypost
+  const shared = shareAgreement(waypost, room)
+  const callers = getCallers(shared.resource)
+  callers.set(shared, untypedOptions)
 
-  const handle = await openHandle<AgreementEvents, SharedAgreement, AgreementMethods>(host, {
-    title: `the agreement of '${name}'`,
-    key: name,
-    events: ['decision', 'problem'],
-    limits: { timeoutMs, signal },
-    parent: room,
-    create: async (resource) => {
-      const scope = await createScope(resource.closed)
-      return SharedAgreement.start(host, scope, untypedOptions, resource)
+  // Each caller may expect another agreement, and must not see or use this one until it has passed
+  // that check. So its handle is a child of the shared one, and becomes ready by itself.
+  const handle = shareResource<AgreementEvents, SharedAgreement>(waypost, {
+    title: shared.resource.title,
+    key: `agreement call ${++callCount}`,
+    events: EVENTS,
+    parent: shared,
+    start: async (resource) => {
+      const agreement = shared.instance as SharedAgreement
+      await resource.keepTrying(() => agreement.checkExpected(untypedOptions))
+      return agreement
     },
-    api: async (agreement, newHandle) => {
-      if (room) {
-        followRoom(agreement, room, newHandle)
-      }
-
-      agreement.updateState()
-      return agreement.addHandle(newHandle, untypedOptions)
+    attach: (agreement, ownHandle) => {
+      const { emit } = ownHandle.resource
+      shared.listeners.add('decision', (decision) => emit('decision', decision))
+      shared.listeners.add('problem', (error, evidence) => emit('problem', error, evidence))
+      agreement.addHandle(ownHandle, untypedOptions.approve)
     },
   })
 
-  return handle as Agreement<Value>
+  handle.addCleanup(() => {
+    callers.delete(shared)
+    delayClose(handle, shared.close())
+  })
+
+  const agreement = handle.expose(createMethods(handle), options)
+  registerAgreement(agreement, {
+    waypost,
+    name: room?.name ?? NETWORK_ROOM,
+    getAccess: () => (handle.instance as SharedAgreement).access,
+  })
+
+  return agreement as Agreement<Value>
 }
 
-/**
- * The agreement's state depends on which members are present. In a large room we have no link to
- * most of them, so only the room's events tell us.
- */
-function followRoom(
-  agreement: SharedAgreement,
-  room: AnyRoom,
-  handle: OpenHandle<AgreementEvents>,
-): void {
-  handle.addCleanup(room.on('join', () => agreement.updateState()))
-  handle.addCleanup(room.on('leave', () => agreement.updateState()))
-}
+/** Adds a handle to the agreement that all callers share. Without a room, it is the network's. */
+function shareAgreement(
+  waypost: Waypost,
+  room: AnyRoom | undefined,
+): FeatureHandle<AgreementEvents, SharedAgreement> {
+  const name = room?.name ?? NETWORK_ROOM
 
-/** The room or network whose agreement is being opened. */
-interface Target {
-  readonly host: FeatureHost
-  readonly name: string
-  /** Undefined for a network. */
-  readonly room: AnyRoom | undefined
-  /** `closed` aborts when the agreement closes. */
-  createScope(closed: AbortSignal): Scope | Promise<Scope>
-}
+  return shareResource<AgreementEvents, SharedAgreement>(waypost, {
+    title: `the agreement of '${name}'`,
+    key: `agreement of ${name}`,
+    events: EVENTS,
+    parent: room ?? waypost,
+    hasOwnState: true,
+    start: async (resource) => {
+      const host = getFeatureHost(waypost, 'agreement')
+      const scope = room
+        ? await createRoomScope(host, getApplicationRoom(room, 'openAgreement'))
+        : joinNetworkScope(host, resource.closed)
 
-function resolveTarget(target: AnyRoom | Waypost): Target {
-  if (isClient(target)) {
-    const host = getFeatureHost(target, 'agreement')
-    const createScope = (closed: AbortSignal) => joinNetworkScope(host, closed)
-    return { host, name: NETWORK_ROOM, room: undefined, createScope }
-  }
-
-  const roomInternals = getApplicationRoom(target, 'openAgreement')
-  const host = getFeatureHost(roomInternals.waypost, 'agreement')
-  const createScope = () => createRoomScope(host, roomInternals)
-  return { host, name: target.name, room: target, createScope }
+      return SharedAgreement.start(host, scope, getCallers(resource), resource)
+    },
+    attach: (agreement, { signal }) => {
+      // The state depends on which members are present. In a large room we have no link to most of
+      // them, so only the room's events tell us.
+      room?.on('join', () => agreement.updateState(), { signal })
+      room?.on('leave', () => agreement.updateState(), { signal })
+      agreement.updateState()
+    },
+  })
 }
 
 /**

@@ -7,9 +7,9 @@
 import {
   type CallOptions,
   checkOptions,
+  type FeatureHandle,
   type FeatureHost,
   type Handle,
-  type OpenHandle,
 } from '../../host/index.ts'
 import type { Agreement, AgreementEvents, Decision } from './api.ts'
 import { checkProposal } from './keys.ts'
@@ -32,11 +32,44 @@ interface SharedParts {
   missingValidators(): readonly string[]
 }
 
+/** React compares arrays by identity. */
+const NOBODY: readonly never[] = []
+
+/** Returns one handle's view of the shared methods, which exist only once it is ready. */
 export function createMethods(
-  host: FeatureHost,
-  handle: OpenHandle<AgreementEvents>,
-  parts: SharedParts,
+  handle: FeatureHandle<AgreementEvents, { readonly methods: AgreementMethods }>,
 ): AgreementMethods {
+  return {
+    get id() {
+      return handle.instance?.methods.id
+    },
+    get members() {
+      return handle.instance?.methods.members ?? NOBODY
+    },
+    get validators() {
+      return handle.instance?.methods.validators ?? NOBODY
+    },
+    get missing() {
+      return handle.instance?.methods.missing ?? NOBODY
+    },
+    get canVote() {
+      return handle.instance?.methods.canVote ?? false
+    },
+    propose: (key, value, options) =>
+      handle.call('propose', options, ({ methods }, guarded) =>
+        methods.propose(key, value, guarded),
+      ),
+    updateMembers: (members, options) =>
+      handle.call('updateMembers', options, ({ methods }, guarded) =>
+        methods.updateMembers(members, guarded),
+      ),
+    moveVoteHere: (options) =>
+      handle.call('moveVoteHere', options, ({ methods }, guarded) => methods.moveVoteHere(guarded)),
+    get: (key) => handle.instance?.methods.get(key),
+  }
+}
+
+export function createSharedMethods(host: FeatureHost, parts: SharedParts): AgreementMethods {
   const { localMember, newestDecisions, missingValidators } = parts
   const { ledger } = localMember
   const { propose, updateMembers, moveVoteHere } = createProposingMethods(host, parts)
@@ -60,15 +93,10 @@ export function createMethods(
     get canVote() {
       return localMember.canVote
     },
-    // `guard` makes a call reject if this handle is closed, or closes while the call is pending.
-    propose: (key, value, options) =>
-      handle.guard('propose', options, (guardedOptions) => propose(key, value, guardedOptions)),
-    updateMembers: (members, options) =>
-      handle.guard('updateMembers', options, (guardedOptions) =>
-        updateMembers(members, guardedOptions),
-      ),
-    moveVoteHere: (options) => handle.guard('moveVoteHere', options, moveVoteHere),
     get: (key) => newestDecisions.get(key),
+    propose,
+    updateMembers,
+    moveVoteHere,
   }
 }
 

@@ -77,7 +77,6 @@ export function joinNetworkScope(host: FeatureHost, closed: AbortSignal): Scope 
   // try again.
   getEdges(host).forgetRefusal()
 
-  // Joining needs no timeout of its own, because `openAgreement` has one.
   const hiddenRoom = meet(host, NETWORK_ROOM)
   closed.addEventListener('abort', () => hiddenRoom.leave())
 

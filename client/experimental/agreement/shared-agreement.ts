@@ -8,7 +8,6 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { encodeMessage } from '../../../protocol/experimental/agreement/crypto/wire.ts'
 import { kindOfKey } from '../../../protocol/experimental/agreement/keys.ts'
@@ -23,23 +22,26 @@ import {
   type OpenHandle,
   type Resource,
 } from '../../host/index.ts'
-import { createAccess, registerAccess } from './access.ts'
+import { type AgreementAccess, createAccess } from './access.ts'
 import type { AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { ApprovalRequests } from './approvals.ts'
 import { Claims } from './claims.ts'
 import { toDecision, toPublicProposal } from './decisions.ts'
 import { isThisDevice } from './device-names.ts'
-import { EdgeConnection } from './edge-connection.ts'
-import { conflictingOffersError, fullError, haltedError, openTimeoutError } from './errors.ts'
+import { type Callers, EdgeConnection } from './edge-connection.ts'
+import { conflictingOffersError, fullError, haltedError } from './errors.ts'
 import { differentAgreementError, hasExpectedFounders } from './founding.ts'
 import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'
-import { type AgreementMethods, createMethods } from './methods.ts'
+import { type AgreementMethods, createSharedMethods } from './methods.ts'
 import { Proposals } from './proposals.ts'
 import { getRouter } from './router.ts'
 import { endpointsWithSendRight, type Scope } from './scope.ts'
 
 export class SharedAgreement {
+  /** What the application uses through its handles, and what other features use. */
+  readonly methods: AgreementMethods
+  readonly access: AgreementAccess
   readonly #host: FeatureHost
   /** The room or network that the agreement belongs to. */
   readonly #scope: Scope
@@ -68,17 +70,14 @@ export class SharedAgreement {
   static async start(
     host: FeatureHost,
     scope: Scope,
-    options: AgreementOptions,
+    callers: Callers,
     resource: Resource<AgreementEvents>,
   ): Promise<SharedAgreement> {
     resource.closed.throwIfAborted()
 
     // The router passes messages from peers, and changes of links, to each open agreement.
     const router = getRouter(host)
-    const edge = new EdgeConnection(host, scope, options, resource)
-    resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) =>
-      openTimeoutError(timeoutMs, edge.disconnectCause)
-
+    const edge = new EdgeConnection(host, scope, callers, resource)
     const founding = await edge.open()
     resource.closed.throwIfAborted()
 
@@ -109,6 +108,16 @@ export class SharedAgreement {
     this.#approvals = new ApprovalRequests(member)
     this.#claims = new Claims(member)
 
+    const proposals = this.#proposals
+    this.access = createAccess(host, scope, { member, proposals, claims: this.#claims })
+    this.methods = createSharedMethods(host, {
+      scope,
+      localMember: member,
+      proposals,
+      newestDecisions: this.#newestDecisions,
+      missingValidators: () => this.#missingValidators,
+    })
+
     resource.onEnd = () => this.#stop()
     edge.listen({
       onMessage: (bytes) => member.receiveFromEdge(bytes),
@@ -118,38 +127,23 @@ export class SharedAgreement {
     this.#applyEdgeConnection()
   }
 
-  /**
-   * Starts to use a new handle's `approve` function, and resolves to the handle's methods. Rejects
-   * unless this is the agreement that the options describe.
-   */
-  async addHandle(
-    handle: OpenHandle<AgreementEvents>,
-    options: AgreementOptions,
-  ): Promise<AgreementMethods> {
+  /** Rejects unless this is the agreement that the options describe. */
+  async checkExpected(options: AgreementOptions): Promise<void> {
     const { founding } = this.#ledger
     const hasExpectedId = options.id === undefined || options.id === founding.id
     if (!hasExpectedId || !(await hasExpectedFounders(this.#host, founding, options))) {
       throw differentAgreementError(this.#scope.name)
     }
+  }
 
-    this.#approvals.addHandle(handle, options.approve)
+  /** Starts to use a new handle's `approve` function, and brings its listeners up to date. */
+  addHandle(handle: OpenHandle<AgreementEvents>, approve: AgreementOptions['approve']): void {
+    this.#approvals.addHandle(handle, approve)
 
-    const methods = createMethods(this.#host, handle, {
-      scope: this.#scope,
-      localMember: this.#localMember,
-      proposals: this.#proposals,
-      newestDecisions: this.#newestDecisions,
-      missingValidators: () => this.#missingValidators,
-    })
-
-    const access = createAccess(this.#host, this.#scope, {
-      member: this.#localMember,
-      proposals: this.#proposals,
-      claims: this.#claims,
-    })
-    registerAccess(methods, access)
-
-    return methods
+    const decisions = [...this.#newestDecisions.values()].sort((a, b) => a.number - b.number)
+    for (const decision of decisions) {
+      handle.resource.emit('decision', decision)
+    }
   }
 
   #stop(): Promise<void> {
@@ -164,7 +158,8 @@ export class SharedAgreement {
 
   /** Works out which validators are missing, and updates the state and error of the handles. */
   updateState(): void {
-    if (this.#resource.closed.aborted) {
+    const isStarting = this.#resource.instance === undefined
+    if (isStarting || this.#resource.closed.aborted) {
       return
     }
 
@@ -183,7 +178,7 @@ export class SharedAgreement {
     // An unchanged error stays the same object, so that it does not look like a new state.
     const isSameError = error?.message === this.#resource.error?.message
     const state = this.#edge.isConnected ? 'online' : 'offline'
-    this.#resource.setState(state, isSameError ? this.#resource.error : error)
+    this.#resource.setState(state, isSameError ? this.#resource.error : error, true)
   }
 
   /** Returns the ids of the peers that we can reach, and our own if we can vote. */

@@ -1,6 +1,14 @@
 // The types of `waypost/experimental/compute`.
 
-import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '../../host/index.ts'
+import type {
+  CallOptions,
+  Contact,
+  Handle,
+  HandleEvents,
+  HandleOptions,
+  On,
+  Transfer,
+} from '../../host/index.ts'
 
 /** The part of a `Worker` from `node:worker_threads` that compute uses. */
 export interface NodeWorker {
@@ -13,7 +21,7 @@ export interface NodeWorker {
 }
 
 /** The options of `openCompute()`. */
-export interface ComputeOptions extends CallOptions {
+export interface ComputeOptions extends HandleOptions {
   /**
    * Starts a Web Worker, or a worker thread in Node, whose script calls `serve`. Without it, this
    * peer runs no tasks itself, but can still distribute them to peers.
@@ -34,6 +42,8 @@ export interface ComputeOptions extends CallOptions {
  * it.
  */
 export interface Compute extends Handle {
+  /** Resolves to this handle once it knows which other members have opened compute. */
+  readonly ready: Promise<Compute>
   /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
   /**

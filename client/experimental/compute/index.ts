@@ -9,15 +9,14 @@ import { yieldToReliableMessages } from '../../features/connections/index.ts'
 import {
   type ApplicationRoom,
   checkOptions,
-  type FeatureHost,
+  type FeatureHandle,
   getApplicationRoom,
   getFeatureHost,
+  getOpenRoom,
   type Handle,
-  type OpenHandle,
-  openHandle,
   type Resource,
   type Room,
-  whenReady,
+  shareResource,
 } from '../../host/index.ts'
 import type { Compute, ComputeEvents, ComputeOptions, NodeWorker } from './api.ts'
 import { Averages } from './averages.ts'
@@ -39,40 +38,44 @@ export type {
   Round,
 } from './api.ts'
 
+/** React compares arrays by identity. */
+const NO_PEERS: readonly never[] = []
+
 /**
- * Opens compute in a room, and resolves once the client knows which other members have opened it
- * too. Compute closes when the room closes.
+ * Opens compute in a room, and returns its handle at once. It is ready once the client knows which
+ * other members have opened it too. It keeps trying through outages, and closes with the room.
  *
  * @example
- * const compute = await openCompute(room, {
+ * const compute = openCompute(room, {
  *   worker: () => new Worker('tasks.js', { type: 'module' }),
  * })
  */
-export async function openCompute<Presence extends object>(
+export function openCompute<Presence extends object>(
   room: Room<Presence>,
   options: ComputeOptions = {},
-): Promise<Compute> {
-  await whenReady(room, 'openCompute', options)
-  const applicationRoom = getApplicationRoom(room, 'openCompute')
+): Compute {
+  const { waypost } = getOpenRoom(room, 'openCompute')
   const resolvedOptions = readOptions(options)
-  const host = getFeatureHost(applicationRoom.waypost, 'compute')
-  const { timeoutMs, signal, worker, workers, clusters } = options
+  const { worker, workers, clusters } = options
 
-  return openHandle(host, {
+  const handle = shareResource<ComputeEvents, Instance>(waypost, {
     title: `compute in '${room.name}'`,
-    key: room.name,
+    key: `compute ${room.name}`,
     events: ['round', 'peers', 'mismatch'],
-    limits: { timeoutMs, signal },
-    // `openHandle` checks that a later call repeats the first call's values, or omits them. It
-    // therefore gets them as the caller gave them, without our defaults.
+    // A later call must repeat the first call's values or omit them, so these lack our defaults.
     settings: { worker, workers, clusters },
     parent: room,
-    create: (resource) => createInstance(host, applicationRoom, resource, resolvedOptions),
-    api: (instance, handle) => {
-      followRoom(room, instance, handle)
-      return createHandleApi(instance, handle)
+    start: (resource) =>
+      createInstance(getApplicationRoom(room, 'openCompute'), resource, resolvedOptions),
+    attach: ({ peers }, { signal }) => {
+      for (const event of ['join', 'leave', 'state'] as const) {
+        room.on(event, () => peers.syncWithRoom(), { signal })
+      }
     },
+    load: ({ peers }) => peers.greetAndWait(),
   })
+
+  return handle.expose(createHandleApi(handle), options)
 }
 
 interface ResolvedOptions {
@@ -82,20 +85,18 @@ interface ResolvedOptions {
 }
 
 interface Instance {
-  /** Reports the state and the events to all handles. */
-  readonly resource: Resource<ComputeEvents>
   readonly peers: Peers
   readonly averages: Averages
   readonly jobs: Jobs
   readonly checkpoints: Checkpoints
 }
 
-async function createInstance(
-  host: FeatureHost,
+function createInstance(
   room: ApplicationRoom,
   resource: Resource<ComputeEvents>,
   { startWorker, workersMax, isClustering }: ResolvedOptions,
-): Promise<Instance> {
+): Instance {
+  const host = getFeatureHost(room.waypost, 'compute')
   const offeredWorkers = startWorker === undefined ? 0 : workersMax
   const peers = new Peers(host, room, offeredWorkers)
   resource.onEnd = () => peers.close()
@@ -113,53 +114,24 @@ async function createInstance(
   }
 
   peers.onChange(() => resource.emit('peers', peers.list))
-  await peers.greetAndWait()
-  return { resource, peers, averages, jobs, checkpoints }
+  return { peers, averages, jobs, checkpoints }
 }
 
-/**
- * Keeps the instance up to date with the room's state and members while this handle is open. Every
- * handle does this, because each caller may have its own `Room` object, and may close it early.
- */
-function followRoom<Presence extends object>(
-  room: Room<Presence>,
-  { resource, peers }: Instance,
-  handle: OpenHandle<ComputeEvents>,
-): void {
-  const update = () => {
-    if (room.state !== 'closed') {
-      resource.setState(room.state, room.error)
-    }
-
-    if (!peers.closeSignal.aborted) {
-      peers.syncWithRoom()
-    }
-  }
-
-  for (const event of ['join', 'leave', 'state'] as const) {
-    handle.addCleanup(room.on(event, update))
-  }
-
-  update()
-}
-
-/** `handle.guard` makes each call fail when this handle closes. */
 function createHandleApi(
-  { peers, averages, jobs, checkpoints }: Instance,
-  handle: OpenHandle<ComputeEvents>,
+  handle: FeatureHandle<ComputeEvents, Instance>,
 ): Omit<Compute, keyof Handle> {
   return {
     get peers() {
-      return peers.list
+      return handle.instance?.peers.list ?? NO_PEERS
     },
     average: (vector, options) =>
-      handle.guard('average', options, (guarded) => averages.average(vector, guarded)),
+      handle.call('average', options, ({ averages }, guarded) => averages.average(vector, guarded)),
     map: (inputs, task, options) =>
-      handle.guard('map', options, (guarded) => jobs.map(inputs, task, guarded)),
+      handle.call('map', options, ({ jobs }, guarded) => jobs.map(inputs, task, guarded)),
     save: (vector, options) =>
-      handle.guard('save', options, (guarded) => checkpoints.save(vector, guarded)),
+      handle.call('save', options, ({ checkpoints }, guarded) => checkpoints.save(vector, guarded)),
     load: (cid, options) =>
-      handle.guard('load', options, (guarded) => checkpoints.load(cid, guarded)),
+      handle.call('load', options, ({ checkpoints }, guarded) => checkpoints.load(cid, guarded)),
   }
 }
 

@@ -7,13 +7,20 @@ import type {
   NetworkNode,
   TopologyChange,
 } from '../../../protocol/experimental/dag/network-state.ts'
-import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../../host/index.ts'
+import type {
+  CallOptions,
+  Handle,
+  HandleEvents,
+  HandleOptions,
+  On,
+  PeerId,
+} from '../../host/index.ts'
 
 /**
  * The options of `openDag()`. All members must pass the same `validate` and `apply`. Both must be
  * synchronous, and must depend on nothing but their arguments.
  */
-export interface DagOptions<Value = unknown, Entry = unknown> extends CallOptions {
+export interface DagOptions<Value = unknown, Entry = unknown> extends HandleOptions {
   /**
    * Checks a vertex on its own. Unless this returns true, the vertex is dropped and never becomes
    * final. By default, all are valid.
@@ -38,6 +45,8 @@ export interface DagOptions<Value = unknown, Entry = unknown> extends CallOption
  * final order. `openDag()` returns it.
  */
 export interface Dag<Value = unknown, Entry = unknown> extends Handle {
+  /** Resolves to this handle once it has caught up with the newest decision. */
+  readonly ready: Promise<Dag<Value, Entry>>
   /**
    * The state that results from running `apply` on all final vertices. Each checkpoint produces a
    * new map.
@@ -118,7 +127,7 @@ export interface FinalVertex<Value = unknown> extends VerifiedVertex<Value> {
 }
 
 /** The options of `openNetworkState()`. */
-export interface NetworkStateOptions extends CallOptions {
+export interface NetworkStateOptions extends HandleOptions {
   /** What this node offers, such as `['relay', 'gpu']`. Up to about 900 bytes. */
   readonly capabilities?: readonly string[]
 }
@@ -127,7 +136,9 @@ export interface NetworkStateOptions extends CallOptions {
  * A DAG of topology changes. Its `data` maps the id of each node to that node's capabilities and
  * links.
  */
-export interface NetworkState extends Omit<Dag<TopologyChange, NetworkNode>, 'append'> {
+export interface NetworkState extends Omit<Dag<TopologyChange, NetworkNode>, 'append' | 'ready'> {
+  /** Resolves to this handle once it has caught up with the newest decision. */
+  readonly ready: Promise<NetworkState>
   /** Reports that this node is leaving, waits until that is final, and closes the handle. */
   leave(options?: CallOptions): Promise<void>
 }

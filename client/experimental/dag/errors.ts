@@ -42,8 +42,8 @@ export function dagError(code: keyof typeof ERRORS): WaypostError {
   return new WaypostError(code, message, { hint })
 }
 
-export function openTimeoutError(name: string): WaypostError {
-  const problem = `no member has supplied the newest state of the DAG '${name}'`
+export function openTimeoutError(title: string): WaypostError {
+  const problem = `no member has supplied the newest state of ${title}`
   return new WaypostError('timeout', problem, {
     hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
   })

@@ -2,53 +2,74 @@
 // topology. protocol/experimental/dag/network-state.ts has its rules, and topology-reporter.ts
 // appends what this node observes.
 
-import { applyChange, isValidChange } from '../../../protocol/experimental/dag/network-state.ts'
-import { type CallOptions, checkOptions, getFeatureHost } from '../../host/index.ts'
-import { getAgreementAccess } from '../agreement/index.ts'
+import {
+  applyChange,
+  areValidCapabilities,
+  isValidChange,
+} from '../../../protocol/experimental/dag/network-state.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  getFeatureHost,
+  getOpenHandle,
+  type PeerId,
+} from '../../host/index.ts'
+import { getOpenAgreement } from '../agreement/index.ts'
 import type { NetworkState, NetworkStateOptions } from './api.ts'
 import { type AnyAgreement, openDag } from './open-dag.ts'
 import { TopologyReporter } from './topology-reporter.ts'
 
 /**
  * Opens the DAG `waypost/network`, in which the members record which of them are online and which
- * links they have. This node then reports its own links, so all members learn the topology.
+ * links they have. This node then reports its own links, so all members learn the topology. Like
+ * `openDag`, it returns its handle at once.
  *
  * @example
- * const network = await openNetworkState(agreement, { capabilities: ['relay'] })
+ * const network = openNetworkState(agreement, { capabilities: ['relay'] })
  * network.on('final', ({ value, isAccepted }) => isAccepted && console.log(value.type, value.peer))
  */
-export async function openNetworkState(
+export function openNetworkState(
   agreement: AnyAgreement,
   options: NetworkStateOptions = {},
-): Promise<NetworkState> {
-  const access = getAgreementAccess(agreement, 'openNetworkState')
+): NetworkState {
+  const { waypost, getAccess } = getOpenAgreement(agreement, 'openNetworkState')
   checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
 
   const { capabilities = [], ...limits } = options
-  const host = getFeatureHost(access.waypost, 'dag')
-  const { self } = host
-
-  const announcement = { type: 'node-joined', peer: self.id, capabilities } as const
-  if (!isValidChange({ author: self.id, value: announcement })) {
+  if (!areValidCapabilities(capabilities)) {
     throw new TypeError(
       'openNetworkState: capabilities must be strings, of up to 900 bytes in total',
     )
   }
 
   const rules = { validate: isValidChange, apply: applyChange }
-  const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
+  const dag = openDag(agreement, 'waypost/network', { ...limits, ...rules })
+  const handle = getOpenHandle(dag, 'openNetworkState')
+  let reporter: TopologyReporter | undefined
+  let isLeaving = false
 
-  const reporter = new TopologyReporter(host, access, dag, announcement)
+  handle.follow(dag.signal, ({ isReady }) => {
+    if (isReady && !isLeaving && reporter === undefined) {
+      const host = getFeatureHost(waypost, 'dag')
+      const announcement = { type: 'node-joined', peer: host.self.id, capabilities } as const
+      reporter = new TopologyReporter(host, getAccess(), dag, announcement)
+    }
+  })
+
+  const reportLeaving = (callOptions?: CallOptions) =>
+    dag.append({ type: 'node-left', peer: waypost.id as PeerId, isGraceful: true }, callOptions)
 
   const leave = async (callOptions?: CallOptions) => {
-    reporter.stop()
+    isLeaving = true
+    reporter?.stop()
 
     try {
-      await dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
+      await handle.resource.whenReady('leave', callOptions, reportLeaving)
     } finally {
       await dag.close()
     }
   }
 
-  return Object.assign(dag, { leave })
+  // `ready` resolves to this same object, and so has `leave` too.
+  return Object.assign(dag, { leave }) as Omit<NetworkState, 'ready'> as NetworkState
 }

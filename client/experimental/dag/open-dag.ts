@@ -7,12 +7,12 @@ import { changesMembership } from '../../../protocol/experimental/agreement/keys
 import {
   checkDuration,
   checkOptions,
+  type FeatureHandle,
   getFeatureHost,
   type Handle,
-  type OpenHandle,
-  openHandle,
+  shareResource,
 } from '../../host/index.ts'
-import { type Agreement, getAgreementAccess } from '../agreement/index.ts'
+import { type Agreement, getOpenAgreement } from '../agreement/index.ts'
 import type { Dag, DagEvents, DagOptions } from './api.ts'
 import { SharedDag } from './shared-dag.ts'
 
@@ -22,44 +22,46 @@ export type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 /** What a DAG adds to the members that every handle has. */
 type DagMethods = Omit<Dag, keyof Handle>
 
+const NO_DATA: ReadonlyMap<string, never> = new Map<string, never>()
+
 /**
- * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision.
- * Only members can read it and append to it.
+ * Opens one of an agreement's DAGs, and returns its handle at once. It is ready once it has caught
+ * up with the newest decision. It keeps trying through outages, and closes with the agreement. Only
+ * members can read it and append to it.
  *
  * @example
- * const seats = await openDag<string, string>(agreement, 'seats', {
+ * const seats = openDag<string, string>(agreement, 'seats', {
  *   apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
  * })
  * // Rejects with `declined` if another member's vertex for this seat comes first.
  * await seats.append('12A')
  */
-export async function openDag<Value = unknown, Entry = unknown>(
+export function openDag<Value = unknown, Entry = unknown>(
   agreement: AnyAgreement,
   name: string,
   options: DagOptions<Value, Entry> = {},
-): Promise<Dag<Value, Entry>> {
-  const access = getAgreementAccess(agreement, 'openDag')
-  const untypedOptions = options as DagOptions
-  checkArguments(name, untypedOptions)
+): Dag<Value, Entry> {
+  const { waypost, name: roomName, getAccess } = getOpenAgreement(agreement, 'openDag')
+  const namedOptions = { ...(options as DagOptions), name }
+  checkArguments(name, options as DagOptions)
 
-  const { validate, apply, batchMs, timeoutMs, signal } = options
-  const host = getFeatureHost(access.waypost, 'dag')
-
-  const handle = await openHandle<DagEvents, SharedDag, DagMethods>(host, {
+  const { validate, apply, batchMs } = options
+  const handle = shareResource<DagEvents, SharedDag>(waypost, {
     title: `the DAG '${name}'`,
-    key: `${agreement.id}/${name}`,
+    key: `dag ${JSON.stringify([roomName, name])}`,
     events: ['vertex', 'final', 'checkpoint'],
-    limits: { timeoutMs, signal },
     settings: { validate, apply, batchMs }, // All handles of the DAG must agree on these.
     parent: agreement,
-    create: (resource) => SharedDag.start(host, access, resource, { ...untypedOptions, name }),
-    api: (dag, newHandle) => {
-      followAgreement(dag, agreement as Agreement, newHandle)
-      return createMethods(dag, newHandle)
-    },
+    start: (resource) =>
+      new SharedDag(getFeatureHost(waypost, 'dag'), getAccess(), resource, namedOptions),
+    attach: (dag, { signal }) =>
+      agreement.on('decision', ({ key }) => changesMembership(key) && dag.updateMembers(), {
+        signal,
+      }),
+    load: (dag) => dag.restoreAndCatchUp(),
   })
 
-  return handle as Dag<Value, Entry>
+  return handle.expose(createMethods(handle), options) as Dag<Value, Entry>
 }
 
 function checkArguments(name: string, options: DagOptions): void {
@@ -76,42 +78,20 @@ function checkArguments(name: string, options: DagOptions): void {
   }
 }
 
-/**
- * Tells the DAG when the agreement's members or connection change, until `handle` closes. This runs
- * for every handle, because each may have been opened with a different `agreement` object, and any
- * of those may close first.
- */
-function followAgreement(
-  dag: SharedDag,
-  agreement: Agreement,
-  handle: OpenHandle<DagEvents>,
-): void {
-  const onDecision = ({ key }: { key: string }) => {
-    if (changesMembership(key)) {
-      dag.updateMembers()
-    }
-  }
-
-  handle.addCleanup(agreement.on('decision', onDecision))
-  handle.addCleanup(agreement.on('state', () => dag.mirrorConnectionState(agreement)))
-  dag.mirrorConnectionState(agreement)
-}
-
-function createMethods(dag: SharedDag, handle: OpenHandle<DagEvents>): DagMethods {
+function createMethods(handle: FeatureHandle<DagEvents, SharedDag>): DagMethods {
   return {
     get data() {
-      return dag.data
+      return handle.instance?.data ?? NO_DATA
     },
     get checkpoint() {
-      return dag.checkpointNumber
+      return handle.instance?.checkpointNumber ?? 0
     },
     get pending() {
-      return dag.pendingCount
+      return handle.instance?.pendingCount ?? 0
     },
-    history: () => dag.history(),
-    // `guard` makes a call reject if this handle is closed, or closes while the call is pending.
+    history: () => handle.instance?.history() ?? [],
     append: (value, options) =>
-      handle.guard('append', options, async (guardedOptions) => {
+      handle.call('append', options, (dag, guardedOptions) => {
         checkOptions('append', guardedOptions, ['timeoutMs', 'signal'])
         return dag.append(value, guardedOptions)
       }),

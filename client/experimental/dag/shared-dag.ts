@@ -16,7 +16,6 @@ import {
   type CallOptions,
   type Endpoint,
   type FeatureHost,
-  type Handle,
   MachineRunner,
   type Resource,
 } from '../../host/index.ts'
@@ -51,27 +50,12 @@ export class SharedDag {
   readonly #appender: Appender
 
   #data = new Map<string, unknown>()
-  /** Resolves once we have the newest checkpoint. `start` waits for it if we are behind. */
+  /** Resolves once we have the newest checkpoint. Opening waits for it if we are behind. */
   readonly #caughtUp = Promise.withResolvers<void>()
   /** The agreement's decision for each checkpoint number, from which proofs are made. */
   readonly #decisions = new Map<number, Decision>()
 
-  /** Resolves once we have the newest checkpoint that the agreement knows. */
-  static async start(
-    host: FeatureHost,
-    agreement: AgreementAccess,
-    resource: Resource<DagEvents>,
-    options: NamedDagOptions,
-  ): Promise<SharedDag> {
-    const dag = new SharedDag(host, agreement, resource, options)
-    routeMessagesTo(host, dag, resource.closed)
-    resource.timeoutError = () => openTimeoutError(options.name)
-
-    await dag.#restoreAndCatchUp()
-    return dag
-  }
-
-  private constructor(
+  constructor(
     host: FeatureHost,
     agreement: AgreementAccess,
     resource: Resource<DagEvents>,
@@ -98,7 +82,7 @@ export class SharedDag {
       validate: (vertex) => rules.validate(vertex),
       apply: (vertex, data) => rules.apply(vertex, data),
       hasBacklog: () => this.#messenger.hasBacklog(),
-      isOpening: () => resource.state === 'loading',
+      isOpening: () => !resource.isReady,
       // Of a member's tabs, only the one that signs its votes proposes. Nobody does while the
       // agreement has halted, which it reports as `too-few-peers`.
       mayPropose: () => agreement.isVotingTab() && resource.error?.code !== 'too-few-peers',
@@ -121,13 +105,15 @@ export class SharedDag {
       submit: (vertex) => this.#runner.dispatch({ kind: 'append', vertex }),
     })
 
+    routeMessagesTo(host, this, resource.closed)
     resource.onEnd = () => {
       this.#runner.stop()
       return this.#store.settled()
     }
   }
 
-  async #restoreAndCatchUp(): Promise<void> {
+  /** Resolves once we have the newest checkpoint that the agreement knows. */
+  async restoreAndCatchUp(): Promise<void> {
     // The state is stored in the form of messages, so it is verified like those from the network.
     for (const bytes of await this.#store.load()) {
       const stored = await this.#messenger.verify(bytes)
@@ -146,7 +132,8 @@ export class SharedDag {
     })
 
     if (this.#machine.isBehind) {
-      await this.#caughtUp.promise
+      const { title } = this.#resource
+      await this.#resource.waitFor(this.#caughtUp.promise, () => openTimeoutError(title))
     }
   }
 
@@ -158,13 +145,6 @@ export class SharedDag {
     }
 
     this.#runner.dispatch({ kind: 'decided', proposal: decision })
-  }
-
-  /** A DAG's handles show the connection state and error of its agreement. */
-  mirrorConnectionState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
-    if (state !== 'closed') {
-      this.#resource.setState(state, error)
-    }
   }
 
   /** Tells the machine that the agreement has added, removed or banned a member. */

@@ -156,7 +156,8 @@ function hopTask(
   log: ((line: string) => void) | undefined,
 ): Task {
   const start = async () => {
-    const routes = await openPrivateRoutes(waypost, { hop })
+    // With a timeout, the task's status shows why it has not started.
+    const routes = await openPrivateRoutes(waypost, { hop, timeoutMs: DEFAULT_TIMEOUT_MS }).ready
     let lastLine = ''
 
     // Private routes recover by themselves, so this check only logs their state.

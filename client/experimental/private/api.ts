@@ -9,13 +9,14 @@ import type {
   ChannelOptions,
   Contact,
   Handle,
+  HandleOptions,
   On,
   PeerId,
   Receipt,
 } from '../../host/index.ts'
 
-/** The options of `openPrivateRoutes()`. `timeoutMs` and `signal` apply to opening the routes. */
-export interface PrivateRoutesOptions extends CallOptions {
+/** The options of `openPrivateRoutes()`. */
+export interface PrivateRoutesOptions extends HandleOptions {
   /**
    * Whether to also act as a hop and forward other users' cells. With `true`, the edge chooses the
    * layer. Default: true in Node, Bun and Deno, and false elsewhere.
@@ -39,6 +40,8 @@ export interface PrivateRoutesOptions extends CallOptions {
  * at once, unless the routes have been `online` before, in which case it waits for them to recover.
  */
 export interface PrivateRoutes extends Handle {
+  /** Resolves to this handle once it has the list of hops, even if there are too few. */
+  readonly ready: Promise<PrivateRoutes>
   /**
    * Opens a named channel. Calling it again with the same name returns the same channel.
    *

@@ -12,6 +12,7 @@ import {
   type EnvelopeBody,
 } from '../../../protocol/experimental/private/crypto/envelope.ts'
 import {
+  DEFAULT_TICK_MS,
   PRIVATE_MESSAGE_BYTES_MAX,
   SEND_TIMEOUT_TICKS,
 } from '../../../protocol/experimental/private/limits.ts'
@@ -21,9 +22,10 @@ import {
   type Contact,
   checkOptions,
   type Endpoint,
-  getOpenHandle,
+  type HandleEvents,
   NO_ROOM,
   type OpenHandle,
+  type Resource,
   refuseUnknown,
   type SendOptions,
   type To,
@@ -56,17 +58,18 @@ class AddressEndpoint implements Endpoint {
 type OrdinaryChannel = ReturnType<Channels<Contact>['open']>
 
 export class PrivateChannels {
-  readonly #context: RoutesContext
-  readonly #sender: PrivateSender
+  readonly #resource: Resource<HandleEvents>
+  /** `connect` sets these two before the resource is ready. Until then, all calls wait. */
+  #context!: RoutesContext
+  #sender!: PrivateSender
   readonly #channels: Channels<Contact>
   readonly #wrappers = new WeakMap<object, PrivateChannel>()
 
-  constructor(context: RoutesContext, sender: PrivateSender) {
-    this.#context = context
-    this.#sender = sender
+  constructor(resource: Resource<HandleEvents>) {
+    this.#resource = resource
     this.#channels = new Channels({
       room: NO_ROOM,
-      shared: getOpenHandle(context.host.waypost, 'private routes').resource,
+      shared: resource,
       // A route carries only one message every few seconds, so we do not spend one on telling the
       // peer that a request was cancelled.
       cancelsSilently: true,
@@ -75,10 +78,15 @@ export class PrivateChannels {
       // The only right that private routes need is `mail`, which was checked when they were opened.
       assertMaySend: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
-      dropped: context.host.report.dropped,
+      dropped: (reason) => this.#context.host.report.dropped(reason),
     })
 
-    context.closed.addEventListener('abort', () => this.#channels.close(context.closed.reason))
+    resource.closed.addEventListener('abort', () => this.#channels.close(resource.closed.reason))
+  }
+
+  connect(context: RoutesContext, sender: PrivateSender): void {
+    this.#context = context
+    this.#sender = sender
   }
 
   open(
@@ -131,7 +139,7 @@ export class PrivateChannels {
     // The generic timeout is replaced with an error that gives the cause, such as too few hops.
     const explainTimeout = (error: unknown) => {
       const isTimeout = error instanceof WaypostError && error.code === 'timeout'
-      throw isTimeout ? this.#sender.timeoutError('request') : error
+      throw isTimeout && this.#resource.isReady ? this.#sender.timeoutError('request') : error
     }
 
     return {
@@ -153,7 +161,8 @@ export class PrivateChannels {
       throw new TypeError(`${method}: \`to\` is missing; pass the address of the recipient`)
     }
 
-    const timeoutMs = options.timeoutMs ?? SEND_TIMEOUT_TICKS * this.#context.clock.tickMs
+    const tickMs = this.#resource.isReady ? this.#context.clock.tickMs : DEFAULT_TICK_MS
+    const timeoutMs = options.timeoutMs ?? SEND_TIMEOUT_TICKS * tickMs
     return { ...options, timeoutMs }
   }
 

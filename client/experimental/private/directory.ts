@@ -11,7 +11,6 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Hop, HopList } from '../../../protocol/experimental/private/directory.ts'
 import { POLL_TICKS, WARM_UP_TICKS } from '../../../protocol/experimental/private/limits.ts'
@@ -32,7 +31,6 @@ interface ListResponse {
   readonly localRequestedAtMs: number
 }
 
-const OPEN_RETRY_MS = 1_000
 /** The time that a poll may take before the directory counts as out of date. */
 const POLL_GRACE_TICKS = 2
 /** The shortest tick that an edge may be configured with. */
@@ -61,26 +59,22 @@ export class Directory {
     this.#verified = new VerifiedHops(host.suite)
   }
 
-  /**
-   * Loads the directory, retrying until the edge either returns the list or refuses the request.
-   */
+  /** Loads the directory. An answer that is cut off or invalid counts as an outage. */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
-    while (true) {
-      try {
-        const response = await fetchList(host, BEGINNING_MS, closed)
-        const directory = new Directory(host, closed, response.list)
-        await directory.#applyList(response)
-        directory.#startPolling()
+    try {
+      const response = await fetchList(host, BEGINNING_MS, closed)
+      const directory = new Directory(host, closed, response.list)
+      await directory.#applyList(response)
+      directory.#startPolling()
 
-        return directory
-      } catch (error) {
-        if (closed.aborted || isRefusal(error)) {
-          throw error
-        }
-
-        host.report.failure('reading the directory')(error)
-        await sleep(OPEN_RETRY_MS)
+      return directory
+    } catch (cause) {
+      if (cause instanceof WaypostError) {
+        throw cause
       }
+
+      const problem = `could not read the list of hops: ${cause}`
+      throw new WaypostError('edge-unreachable', problem, { cause })
     }
   }
 
@@ -195,11 +189,6 @@ async function fetchList(
 function activationTick(snapshotAtMs: number, tickMs: number): number {
   const intervalNumber = Math.floor(snapshotAtMs / tickMs / POLL_TICKS)
   return intervalNumber * POLL_TICKS + WARM_UP_TICKS
-}
-
-/** Returns true if the edge has refused us, so that asking again would not help. */
-function isRefusal(error: unknown): boolean {
-  return error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
 }
 
 /**

@@ -20,13 +20,14 @@ import {
   isServer,
   loadCode,
   lockLostError,
-  openHandle,
+  oncePer,
   type Resource,
+  shareResource,
   type Waypost,
-  whenReady,
 } from '../../host/index.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
+import { PrivateChannels } from './channels.ts'
 import { Directory } from './directory.ts'
 import { HopLinks } from './hop-links.ts'
 import { OwnAddress } from './own-address.ts'
@@ -41,7 +42,10 @@ export type {
   PrivateStatus,
 } from './api.ts'
 
-const OPEN_TIMEOUT_MS = 20_000
+const OPENING_STATUS = { isReady: false, hops: 0, users: 0, layer: undefined }
+
+/** The channels exist before the routes, so that the application can listen and send at once. */
+const getChannels = oncePer((resource: Resource<HandleEvents>) => new PrivateChannels(resource))
 
 interface Settings {
   /** True if this client also forwards the cells of others. */
@@ -53,42 +57,48 @@ interface Settings {
 }
 
 /**
- * Opens private routes. From then on, the client sends and receives one cell per tick until the
- * routes are closed. Only one tab per identity can have them open at a time.
+ * Opens private routes, and returns their handle at once. It keeps trying through outages. Once it
+ * is ready, the client sends and receives one cell per tick until the routes are closed. Only one
+ * tab per identity can have them open at a time, and the others wait for their turn.
  *
  * @example
- * const routes = await openPrivateRoutes(waypost)
+ * const routes = openPrivateRoutes(waypost)
  * routes.channel('tips').on('message', (text) => console.log(text))
  * const address = await routes.address()
  */
-export async function openPrivateRoutes(
+export function openPrivateRoutes(
   waypost: Waypost,
   options: PrivateRoutesOptions = {},
-): Promise<PrivateRoutes> {
+): PrivateRoutes {
   const settings = readSettings(options)
-  const { timeoutMs = OPEN_TIMEOUT_MS, signal } = options
-
-  await whenReady(waypost, 'openPrivateRoutes', options)
-  const host = getFeatureHost(waypost, 'private')
-  host.peers.requireRight('mail')
-  getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
   // All calls share one instance of the routes, and each gets a handle of its own on it.
-  return openHandle(host, {
+  const handle = shareResource<HandleEvents, Routes>(waypost, {
     title: 'private routing',
-    limits: { timeoutMs, signal },
+    key: 'private',
     // A later call must pass the same values as the first, except that it may omit `hop`.
     settings: { hop: options.hop, shareAddress: settings.sharesAddress },
     settingsByValue: { trustedHops: settings.trustedHops },
-    create: (resource) => startRoutes(host, resource, settings),
-    api: (routes, handle): Omit<PrivateRoutes, keyof Handle> => ({
-      channel: ((name, channelOptions) =>
-        routes.channels.open(name, channelOptions, handle)) as PrivateRoutes['channel'],
-      address: (callOptions) =>
-        handle.guard('address', callOptions, (guarded) => routes.address(guarded)),
-      status: () => routes.status(),
-    }),
+    hasOwnState: true,
+    start: (resource) => startRoutes(getFeatureHost(waypost, 'private'), resource, settings),
+    attach: (routes) => routes.updateState(),
   })
+
+  // Like the first call, a later one lets us try again after a refusal.
+  if (handle.instance !== undefined) {
+    getEdges(getFeatureHost(waypost, 'private')).forgetRefusal()
+  }
+
+  const channels = getChannels(handle.resource)
+  const api: Omit<PrivateRoutes, keyof Handle> = {
+    channel: ((name, channelOptions) =>
+      channels.open(name, channelOptions, handle)) as PrivateRoutes['channel'],
+    address: (callOptions) =>
+      handle.call('address', callOptions, (routes, guarded) => routes.address(guarded)),
+    status: () => handle.instance?.status() ?? OPENING_STATUS,
+  }
+
+  return handle.expose(api, options)
 }
 
 /** Waits until no other tab has the routes open, loads what they need, and starts them. */
@@ -98,21 +108,22 @@ async function startRoutes(
   { isHop, wantedLayer, trustedHops, sharesAddress }: Settings,
 ): Promise<Routes> {
   const { closed } = resource
+  host.peers.requireRight('mail')
+  getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
-  // If opening times out, the error names the step that we were waiting for.
-  resource.timeoutError = openElsewhereError
-  await holdTabLock(host, resource)
-  resource.timeoutError = noHopListError
+  await resource.waitFor(holdTabLock(host, resource), openElsewhereError)
+  resource.timeoutError = () => resource.error ?? noHopListError()
 
   const [directory, ownAddress, seenMessages] = await Promise.all([
-    Directory.open(host, closed),
+    resource.keepTrying(() => Directory.open(host, closed)),
     OwnAddress.open(host),
     SeenMessages.open(host.storage),
   ])
   const addressBook = await AddressBook.open(host, ownAddress)
 
   // Most clients are not hops, so that code is loaded only on demand.
-  const hopModule = isHop ? await loadCode(() => import('./hop.ts')) : undefined
+  const loadHop = () => loadCode(() => import('./hop.ts'))
+  const hopModule = isHop ? await resource.keepTrying(loadHop) : undefined
   closed.throwIfAborted()
 
   const links = new HopLinks(host, closed)
@@ -126,8 +137,9 @@ async function startRoutes(
     links,
   }
   const hop = hopModule && new hopModule.RunningHop(context, wantedLayer)
+  const channels = getChannels(resource)
 
-  return new Routes(context, { resource, seenMessages, hop, trustedHops, sharesAddress })
+  return new Routes(context, { resource, channels, seenMessages, hop, trustedHops, sharesAddress })
 }
 
 /** Waits for the lock that only one tab can hold, and keeps it until the routes close. */

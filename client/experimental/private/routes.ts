@@ -26,7 +26,7 @@ import {
 } from '../../host/index.ts'
 import { AddressSharing } from './address-sharing.ts'
 import type { PrivateStatus } from './api.ts'
-import { PrivateChannels } from './channels.ts'
+import type { PrivateChannels } from './channels.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningHop } from './hop.ts'
 import { PrivateInbox } from './inbox.ts'
@@ -39,6 +39,7 @@ const EVERY_TICK = 1
 interface RoutesSetup {
   /** Shows our state to the application's handles. */
   readonly resource: Resource<HandleEvents>
+  readonly channels: PrivateChannels
   readonly seenMessages: SeenMessages
   /** Undefined unless this client forwards cells for others. */
   readonly hop: RunningHop | undefined
@@ -47,7 +48,7 @@ interface RoutesSetup {
 }
 
 export class Routes {
-  readonly channels: PrivateChannels
+  readonly #resource: Resource<HandleEvents>
   readonly #context: RoutesContext
   readonly #sender: PrivateSender
   readonly #inbox: PrivateInbox
@@ -60,12 +61,13 @@ export class Routes {
   constructor(context: RoutesContext, setup: RoutesSetup) {
     const { host, closed, clock, ownAddress } = context
     this.#context = context
+    this.#resource = setup.resource
     this.#hop = setup.hop
     this.#sender = new PrivateSender(context, setup.trustedHops)
     this.#addressSharing = new AddressSharing(context, this.#sender, setup.sharesAddress)
-    this.channels = new PrivateChannels(context, this.#sender)
+    setup.channels.connect(context, this.#sender)
     this.#inbox = new PrivateInbox(context, setup.seenMessages, {
-      deliver: (body, via) => this.channels.receive(body, via),
+      deliver: (body, via) => setup.channels.receive(body, via),
       sendReceipt: ({ from, id }) => {
         this.#addressSharing.noteCorrespondent(from.id)
         this.#sender.sendReceipt(from, id)
@@ -88,17 +90,18 @@ export class Routes {
     clock.every(POLL_TICKS, () => this.#mailbox.sync())
     clock.every(EVERY_TICK, () => ownAddress.saveHopRanking(this.#sender.hopRanking))
     clock.every(EVERY_TICK, () => this.#updateAddress())
-    clock.every(EVERY_TICK, () => this.#updateState(setup.resource))
-    this.#updateState(setup.resource)
+    clock.every(EVERY_TICK, () => this.updateState())
   }
 
-  #updateState(resource: Resource<HandleEvents>): void {
+  /** Makes the handles ready, and shows them whether the network is large enough. */
+  updateState(): void {
+    const resource = this.#resource
     const obstacle = this.#sender.checkNetwork()
     const state = obstacle === undefined ? 'online' : 'offline'
 
-    if (state !== resource.state || obstacle?.message !== resource.error?.message) {
-      resource.setState(state, obstacle)
-    }
+    // An unchanged error stays the same object, so that it does not look like a new state.
+    const isSameError = obstacle?.message === resource.error?.message
+    resource.setState(state, isSameError ? resource.error : obstacle, true)
   }
 
   status(): PrivateStatus {

@@ -24,8 +24,8 @@ import type {
 
 /**
  * Opens the agreement of a room, or with a client that of the network, while the component is
- * mounted. It is undefined until it is open, and a refusal is thrown. The component re-renders when
- * its state or members change. Read its decisions with `useValue`.
+ * mounted. It is undefined until its code has loaded, and a refusal shows in its `error`. The
+ * component re-renders when its state or members change. Read its decisions with `useValue`.
  *
  * @example
  * const agreement = useAgreement<string>(room)
@@ -46,7 +46,7 @@ export function useAgreement<Value = unknown>(
     waypost,
     async open(signal: AbortSignal) {
       const code = await loadCode(() => import('../agreement/index.ts'))
-      await waitUntilReady(scope, signal)
+      signal.throwIfAborted()
 
       const callLatest: typeof approve = (...args) =>
         (latestApprove.current ?? approve)?.(...args) ?? false

@@ -15,7 +15,7 @@ import {
   type Handle,
   loadCode,
   mergePresence,
-  OpenHandle,
+  type OpenHandle,
   type Room,
   shareResource,
   type Waypost,
@@ -189,23 +189,21 @@ function addHandle(
   target: DocumentTarget,
   settings: DocumentSettings,
 ) {
-  const { resource, instance: source } = shareResource<PrivateDocumentEvents, ApplicationDocument>(
-    waypost,
-    {
-      title: 'the document',
-      key: `documents ${JSON.stringify(sharedTarget)}`,
-      events: target.room === undefined ? ['status', 'members', ...PRESENCE_EVENTS] : ['status'],
+  const lifetime = shareResource<PrivateDocumentEvents, ApplicationDocument>(waypost, {
+    title: 'the document',
+    key: `documents ${JSON.stringify(sharedTarget)}`,
+    events: target.room === undefined ? ['status', 'members', ...PRESENCE_EVENTS] : ['status'],
 
-      // A later call fails if it passes other values for these options than the first.
-      settings: { version: settings.schema, doc: settings.doc },
+    // A later call fails if it passes other values for these options than the first.
+    settings: { version: settings.schema, doc: settings.doc },
+  })
 
-      create: (created, predecessor) =>
-        new ApplicationDocument(waypost, target, settings, created, predecessor),
-    },
-  )
-
-  const isLaterCall = resource.handles.size > 0
-  const lifetime = new OpenHandle(resource)
+  // A document shows its stored copy without waiting for the client, so it has no `start`.
+  const { resource, instance } = lifetime
+  const isLaterCall = instance !== undefined
+  const source =
+    instance ?? new ApplicationDocument(waypost, target, settings, resource, resource.predecessor)
+  resource.instance = source
 
   if (isLaterCall && (settings.initial || target.url?.invitationSeed)) {
     const applying = source.whenAdmitted.then(({ documents, replica }) =>

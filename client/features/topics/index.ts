@@ -9,9 +9,7 @@ import { GOSSIP_DEFAULTS } from '../../../protocol/features/topics/gossip/limits
 import {
   checkOptions,
   getFeatureHost,
-  getOpenHandle,
   isServer,
-  OpenHandle,
   type Resource,
   requireSubtle,
   shareResource,
@@ -24,11 +22,6 @@ export type { GossipSettings } from '../../../protocol/features/topics/gossip/li
 export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 
 type Events = TopicEvents<unknown>
-
-/** What the handles on a topic share. The subscription starts once the client is ready. */
-interface OpenTopic {
-  subscription?: Subscription
-}
 
 /**
  * Subscribes to a topic, and returns its handle at once. The topic is ready when the relay has
@@ -54,7 +47,7 @@ export function openTopic<Message = unknown>(
     throw new TypeError('openTopic: gossip tunes the mesh, so it needs `mesh: true`')
   }
 
-  const { resource, instance } = shareResource<Events, OpenTopic>(waypost, {
+  const handle = shareResource<Events, Subscription>(waypost, {
     title: `the topic '${name}'`,
     key: `topics ${JSON.stringify([name, password])}`,
     events: ['message', 'missed', 'size'],
@@ -63,61 +56,43 @@ export function openTopic<Message = unknown>(
     // undefined. A missing schema becomes null, so that it does not match an existing schema.
     settings: { schema: schema ?? null, compress, mesh },
     settingsByValue: { gossip: gossip && { ...GOSSIP_DEFAULTS, ...gossip } },
-    create: (created, predecessor) =>
-      startWhenReady(waypost, name, { ...options, mesh }, created, predecessor),
+    hasOwnState: true,
+    start: (resource) => subscribe(waypost, name, { ...options, mesh }, resource),
   })
-
-  const handle = new OpenHandle(resource)
-  const publish = (message: unknown, sendOptions: TopicSendOptions | undefined) =>
-    resource.whenReady('send', sendOptions, (laterOptions = {}) =>
-      (instance.subscription as Subscription).send(message, laterOptions),
-    )
 
   const members = {
     name,
     get size() {
-      return instance.subscription?.size ?? 0
+      return handle.instance?.size ?? 0
     },
     send: (message: Message, sendOptions?: TopicSendOptions) =>
-      handle.guard('send', sendOptions, (guarded) => publish(message, guarded)),
+      handle.call('send', sendOptions, (topic, guarded) => topic.send(message, guarded)),
   }
 
   // Only the schema, if there is one, checks that the messages really have this type.
   return handle.expose(members, options) as Topic<Message>
 }
 
-function startWhenReady(
+async function subscribe(
   waypost: Waypost,
   name: string,
   options: TopicOptions<unknown>,
   resource: Resource<Events>,
-  predecessor: Promise<unknown> | undefined,
-): OpenTopic {
-  const topic: OpenTopic = {}
+): Promise<Subscription> {
+  const host = getFeatureHost(waypost, 'topics')
+  const { password } = options
+  const { network } = host.self
+  const cipher =
+    password === undefined
+      ? PUBLIC
+      : await topicCipher(requireSubtle('topic passwords'), host.suite, {
+          network,
+          name,
+          password,
+        })
 
-  const subscribe = async () => {
-    const host = getFeatureHost(waypost, 'topics')
-    const { password } = options
-    const { network } = host.self
-    const cipher =
-      password === undefined
-        ? PUBLIC
-        : await topicCipher(requireSubtle('topic passwords'), host.suite, {
-            network,
-            name,
-            password,
-          })
-
-    await predecessor
-    resource.closed.throwIfAborted()
-    topic.subscription = new Subscription(host, name, cipher, options, resource)
-  }
-
-  resource.startAfter(getOpenHandle(waypost, 'openTopic'), () => {
-    subscribe().catch((error) => resource.end(error))
-  })
-
-  return topic
+  resource.closed.throwIfAborted()
+  return new Subscription(host, name, cipher, options, resource)
 }
 
 function checkArguments(name: string, options: TopicOptions<unknown>): void {

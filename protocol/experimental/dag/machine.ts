@@ -341,7 +341,7 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
 
     // Skipping hides changes from the application. So `considerSkipping` asks other validators for
     // the batch, and returns true only once we should give up. While the DAG is still opening, the
-    // application is not listening, and we skip at once.
+    // application only waits for the newest state, so we skip at once.
     const shouldSkip = this.#context.isOpening() || this.#syncClient.considerSkipping(from, nowMs)
     if (!shouldSkip) {
       return

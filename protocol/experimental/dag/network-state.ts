@@ -4,7 +4,7 @@
 // report, and `applyChange` applies it to the shared state.
 
 import { encodeCbor } from '../../core/base/formats/cbor.ts'
-import { isPeerId } from '../../core/identity/peer-id.ts'
+import { isPeerId, PEER_ID_BYTES, peerIdText } from '../../core/identity/peer-id.ts'
 
 /** Maximum encoded size of a change, so that no member can announce a huge list of capabilities. */
 const CHANGE_BYTES_MAX = 1_024
@@ -36,6 +36,12 @@ type Report = { readonly author: string; readonly value: TopologyChange }
 
 const isTextList = (list: unknown) =>
   Array.isArray(list) && list.every((item) => typeof item === 'string')
+
+/** Returns true if a node may announce these. Its id does not matter, since all are as long. */
+export function areValidCapabilities(capabilities: readonly string[]): boolean {
+  const peer = peerIdText(new Uint8Array(PEER_ID_BYTES))
+  return isValidChange({ author: peer, value: { type: 'node-joined', peer, capabilities } })
+}
 
 /**
  * Only a node itself may report that it has joined or has left gracefully. Any member may report

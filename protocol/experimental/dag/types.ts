@@ -26,8 +26,8 @@ export interface DagContext extends Roles {
   /** True if the proposal with this id can still be decided. */
   isOpen(proposal: string): boolean
   /**
-   * True while the DAG is still being opened. The application cannot listen for events yet, so it
-   * misses nothing if we skip to a checkpoint.
+   * True while the DAG is still being opened. The application is waiting for the newest
+   * state, so we may skip to a checkpoint.
    */
   isOpening(): boolean
 }

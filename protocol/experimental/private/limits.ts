@@ -6,6 +6,9 @@
 //
 // Times are in ticks, so that they keep their proportions when a test shortens the tick.
 
+/** The length of a tick, unless the edge's settings change it. */
+export const DEFAULT_TICK_MS = 5_000
+
 // ---- the size of the network --------------------------------------------------------------------
 
 /**

@@ -145,11 +145,11 @@ export const actions = {
   closeHistory: () => history.close(),
 
   async put(size: number) {
-    const dht = await openDht(waypost)
+    const dht = await openDht(waypost).ready
     await dht.publish(`size-${size}`, await dht.put(bytesOf(size)))
   },
   async get(owner: PeerId, size: number) {
-    const dht = await openDht(waypost)
+    const dht = await openDht(waypost).ready
     const record = await dht.resolve(owner, `size-${size}`)
     return summaryOf(await dht.get(String(record?.value)))
   },
@@ -161,18 +161,19 @@ export const actions = {
 
   async openCompute(hasWorker: boolean) {
     compute = await openCompute(room, hasWorker ? { worker: environment.worker, workers: 1 } : {})
+      .ready
   },
   square: (numbers: number[]) => compute.map(numbers, 'square', { copies: 1, timeoutMs: 60_000 }),
   closeCompute: () => compute.close(),
 
   async openAgreement(members: PeerId[]) {
-    agreement = await openAgreement(room, { members })
+    agreement = await openAgreement(room, { members }).ready
   },
   propose: async (key: string, value: string) => [...(await agreement.propose(key, value)).proof],
   verifyDecision: async (proof: number[]) =>
     (await verifyDecision(Uint8Array.from(proof), agreement.id)).value,
   async openDag() {
-    dag = await openDag(agreement, 'log')
+    dag = await openDag(agreement, 'log').ready
   },
   append: async (value: string) => [...(await dag.append(value)).proof],
   verifyVertex: async (proof: number[]) =>
@@ -180,7 +181,7 @@ export const actions = {
   closeAgreement: () => agreement.close(),
 
   async openRoutes(hop: boolean) {
-    routes = await openPrivateRoutes(waypost, { hop })
+    routes = await openPrivateRoutes(waypost, { hop }).ready
     routes.channel('tips').on('message', (text) => void received.push(`private: ${text}`))
   },
   routes: () => routes.status(),

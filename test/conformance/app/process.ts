@@ -33,7 +33,7 @@ export const processActions = {
   /** Opens further hops and users of private routes in this process. */
   async openCrowd(edge: string, { hops, users }: { hops: number; users: number }) {
     for (let index = 0; index < hops + users; index++) {
-      await openPrivateRoutes(await connect(edge), { hop: index < hops })
+      await openPrivateRoutes(await connect(edge), { hop: index < hops }).ready
     }
   },
   async startEdge(options: EdgeOptions) {

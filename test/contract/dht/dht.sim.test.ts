@@ -16,7 +16,7 @@ type Call = (dht: Dht) => Promise<unknown>
 
 async function openPeer(team: Team, userId: string, options: DhtOptions = { mesh: true }) {
   const tab = await team.device(userId).open({ identity: undefined, relayOnly: false })
-  const dht = await tab.run((waypost) => team.sdk.openDht(waypost, options))
+  const dht = await tab.run((waypost) => team.sdk.openDht(waypost, options).ready)
   const run = <Result>(call: (dht: Dht) => Promise<Result>) => tab.run(() => call(dht))
 
   return { tab, id: tab.waypost.id, run }
@@ -91,8 +91,8 @@ describe('during an outage of the edge', () => {
   })
 
   it('balances over the members whose announcements the mesh has', async () => {
-    const { peers } = await bob.tab.run((waypost) =>
-      team.sdk.openBalancer(waypost.room('lobby'), 'render'),
+    const { peers } = await bob.tab.run(
+      (waypost) => team.sdk.openBalancer(waypost.room('lobby'), 'render').ready,
     )
     expect(peers).toEqual([ada.id])
   })
@@ -147,7 +147,7 @@ it('connects a page without the mesh to nobody but the provider of large content
 
   // A later handle can still join, and all handles then use the mesh.
   await ada.run((dht) => dht.publish('late', 'from a neighbour'))
-  await visitor.tab.run((waypost) => team.sdk.openDht(waypost, { mesh: true }))
+  await visitor.tab.run((waypost) => team.sdk.openDht(waypost, { mesh: true }).ready)
   await team.advance(30 * SECOND)
   visitor.tab.device.goOffline()
   expect(await visitor.run((dht) => dht.resolve(ada.id, 'late'))).toMatchObject({ sequence: 1n })

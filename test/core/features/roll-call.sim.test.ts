@@ -13,7 +13,7 @@ it('names the member who does not answer, until the room closes', async () => {
   const bob = await team.device('bob').open()
 
   const room = await ada.run((waypost) => waypost.room('lobby'))
-  const rollCall = await ada.run(() => openRollCall(room)) // This waits until the room is ready.
+  const rollCall = await ada.run(() => openRollCall(room).ready)
   const findAbsent = () => rollCall.findAbsent()
   expect(rollCall.state).toBe('online')
 
@@ -21,7 +21,7 @@ it('names the member who does not answer, until the room closes', async () => {
   await team.until(() => room.peers.length === 1)
   expect(await ada.run(findAbsent)).toMatchObject([{ id: bobsRoom.self.id }])
 
-  await bob.run(() => openRollCall(bobsRoom))
+  await bob.run(() => openRollCall(bobsRoom).ready)
   expect(await ada.run(findAbsent)).toEqual([])
 
   await ada.run(() => room.close())
@@ -53,7 +53,7 @@ it('shares one instance between two handles, and keeps it until the last one clo
 
   const secondAskedBy: string[] = []
   await bob.tab.run(async (waypost) => {
-    const second = await team.sdk.openRollCall(waypost.room('lobby'))
+    const second = await team.sdk.openRollCall(waypost.room('lobby')).ready
     second.on('asked', (by) => secondAskedBy.push(by))
   })
 
@@ -100,7 +100,7 @@ it('refuses a member who may not send in this room', async () => {
 async function joinLobby(team: Team, user: string, options?: TabOptions) {
   const tab = await team.device(user).open(options)
   const room = await tab.run((waypost) => waypost.room('lobby').ready)
-  const rollCall = await tab.run(() => team.sdk.openRollCall(room))
+  const rollCall = await tab.run(() => team.sdk.openRollCall(room).ready)
 
   const askedBy: string[] = []
   await tab.run(() => rollCall.on('asked', (by) => askedBy.push(by)))

@@ -23,7 +23,10 @@ export async function putFile(
     }
 
     const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))
-    return { cid: await (await sdk.openDht(tab.waypost)).put(bytes), digest: [...digest].join() }
+    return {
+      cid: await (await sdk.openDht(tab.waypost).ready).put(bytes),
+      digest: [...digest].join(),
+    }
   }, bytes)
 }
 
@@ -42,7 +45,7 @@ export function getFile({ page }: PageClient, cid: string, provide = false): Pro
       ) => tab.events.push(`${bytes} of ${total}`)
 
       try {
-        const bytes = await (await sdk.openDht(tab.waypost)).get(cid, {
+        const bytes = await (await sdk.openDht(tab.waypost).ready).get(cid, {
           onProgress,
           provide,
           signal: stopping.signal,

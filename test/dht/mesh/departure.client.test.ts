@@ -42,7 +42,7 @@ async function openNode() {
   const waypost = await connect(edge.url, { iceServers: [], webrtc: false })
   onTestFinished(() => waypost.close())
 
-  await (await openDht(waypost)).announce({ capabilities: ['work'] })
+  await (await openDht(waypost).ready).announce({ capabilities: ['work'] })
   return waypost
 }
 

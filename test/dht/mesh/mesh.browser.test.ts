@@ -19,7 +19,7 @@ afterAll(async () => {
 })
 
 async function enters(peer: PageClient): Promise<void> {
-  await peer.page.evaluate(async () => void (await sdk.openDht(tab.waypost, { mesh: true })))
+  await peer.page.evaluate(async () => void (await sdk.openDht(tab.waypost, { mesh: true }).ready))
 }
 
 async function hasNeighbours(peer: PageClient, count: number): Promise<void> {
@@ -29,12 +29,12 @@ async function hasNeighbours(peer: PageClient, count: number): Promise<void> {
 }
 
 const publishes = ({ page }: PageClient, text: string) =>
-  page.evaluate(async (text) => (await sdk.openDht(tab.waypost)).publish('news', text), text)
+  page.evaluate(async (text) => (await sdk.openDht(tab.waypost).ready).publish('news', text), text)
 
 const resolves = ({ page }: PageClient, owner: PageClient) =>
   page.evaluate(
     async (id) =>
-      (await sdk.openDht(tab.waypost)).resolve(id, 'news').catch((error) => String(error)),
+      (await sdk.openDht(tab.waypost).ready).resolve(id, 'news').catch((error) => String(error)),
     owner.id,
   )
 

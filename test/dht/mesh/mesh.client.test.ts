@@ -118,7 +118,7 @@ describe("mesh while the edge's DHT is unreachable", () => {
 describe('mesh neighbours', () => {
   it('do not include a client in Node that passes `mesh: false`', async () => {
     const peer = await openPeer(edge.url)
-    await (await openDht(peer.waypost, { mesh: false })).publish('news', 'only at the edge')
+    await (await openDht(peer.waypost, { mesh: false }).ready).publish('news', 'only at the edge')
     expect(meshOf(peer)).toBeUndefined()
   })
 

@@ -42,7 +42,7 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
         const room = await waypost.room('club').ready
         const agreement = await sdk.openAgreement(room, {
           approve: ({ key }) => key !== `ban/${waypost.id}`,
-        })
+        }).ready
         globalThis.voter = { waypost, room, agreement, closedBy: [] }
         room.on('state', (_, error) => error && voter.closedBy.push(error.code))
 
@@ -111,7 +111,12 @@ it('decides over direct links while the edge is down, and uploads the decision e
       async ([url, identity]) => {
         const waypost = await sdk.connect(url, { identity })
         const room = await waypost.room('board').ready
-        globalThis.voter = { waypost, room, agreement: await sdk.openAgreement(room), closedBy: [] }
+        globalThis.voter = {
+          waypost,
+          room,
+          agreement: await sdk.openAgreement(room).ready,
+          closedBy: [],
+        }
 
         return waypost.id
       },
@@ -160,13 +165,13 @@ it('closes an agreement whose voting lock is lost, and votes again once it is re
     async (url) => (await sdk.connect(url, { identity: 'ada' })).room('cached').ready,
     edge.url,
   )
-  const agreement = await room.evaluateHandle((room) => sdk.openAgreement(room))
+  const agreement = await room.evaluateHandle((room) => sdk.openAgreement(room).ready)
   await agreement.evaluate(async (agreement) => void (await agreement.propose('before', 1)))
   await losesLock(page, 'voting')
   await expect
     .poll(() => agreement.evaluate(({ state, error }) => `${state}: ${error?.message}`))
     .toMatch(/^closed: .* lock/)
   await room.evaluate(
-    async (room) => void (await (await sdk.openAgreement(room)).propose('after', 2)),
+    async (room) => void (await (await sdk.openAgreement(room).ready).propose('after', 2)),
   )
 })

@@ -43,7 +43,7 @@ async function agree(count: number, optionsOf: (at: number) => AgreementOptions 
   )
   const members = clients.map(({ id }) => id)
   const agreements = await Promise.all(
-    rooms.map((room, at) => openAgreement(room, { members, ...optionsOf(at) })),
+    rooms.map((room, at) => openAgreement(room, { members, ...optionsOf(at) }).ready),
   )
 
   return {
@@ -57,9 +57,9 @@ async function agree(count: number, optionsOf: (at: number) => AgreementOptions 
 
 it('lets the founder add members who can then make decisions, and lets a new peer verify the history', async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
-  const founder = await openAgreement(rooms[0] as ReadyRoom)
-  const second = await openAgreement(rooms[1] as ReadyRoom)
-  const third = await openAgreement(rooms[2] as ReadyRoom, { id: founder.id })
+  const founder = await openAgreement(rooms[0] as ReadyRoom).ready
+  const second = await openAgreement(rooms[1] as ReadyRoom).ready
+  const third = await openAgreement(rooms[2] as ReadyRoom, { id: founder.id }).ready
   expect(await codeOf(second.propose('colour', 'red'))).toBe('not-allowed')
   const epoch = await founder.updateMembers(clients.map(({ id }) => id))
   await expect.poll(() => second.members.length).toBe(3)
@@ -77,10 +77,10 @@ it('lets the founder add members who can then make decisions, and lets a new pee
   expect(await codeOf(verifyDecision(decision.proof, epoch.id))).toBe('unverified')
 
   const room = await (await openClient(edge.url)).room(name).ready
-  expect(await codeOf(openAgreement(room, { id: epoch.id }))).toBe('unverified')
+  expect(await codeOf(openAgreement(room, { id: epoch.id }).ready)).toBe('unverified')
   const members = [...founder.members]
-  expect(await codeOf(openAgreement(room, { members }))).toBe('unverified')
-  expect((await openAgreement(room)).get('colour')?.id).toBe(decision.id)
+  expect(await codeOf(openAgreement(room, { members }).ready)).toBe('unverified')
+  expect((await openAgreement(room).ready).get('colour')?.id).toBe(decision.id)
 })
 
 it('does not let one member take over while the others have no `approve` function', async () => {
@@ -142,7 +142,7 @@ it('reports a rejection with its tally, and never asks about that proposal again
   await expect.poll(() => keys).toEqual(['drink', 'dish'])
   await bob.close()
   asked.length = 0
-  await openAgreement(rooms[1], { approve: approve(1) })
+  await openAgreement(rooms[1], { approve: approve(1) }).ready
   await ada.propose('size', 1)
   expect(asked.map(({ key }) => key)).toEqual(['size', 'size'])
 })
@@ -167,7 +167,7 @@ it('remembers a refusal that is not enough to reject the proposal, and names the
   })
 
   await bob.close()
-  await openAgreement(rooms[1], { approve: refuse })
+  await openAgreement(rooms[1], { approve: refuse }).ready
   await ada.propose('size', 1)
   await expect.poll(() => asked).toEqual(['dish', 'size'])
   late.resolve(true)
@@ -185,8 +185,8 @@ it('halts while over a third of the members are offline, and resumes when one re
   const [ada, bob] = [await openClient(edge.url), await enter()]
   const agreement = await openAgreement(await ada.room(name).ready, {
     members: [ada.id, bob.waypost.id],
-  })
-  await openAgreement(bob.room)
+  }).ready
+  await openAgreement(bob.room).ready
   await agreement.propose('first', 1)
   await bob.waypost.close()
   await expect.poll(() => agreement.error?.code).toBe('too-few-peers')
@@ -195,7 +195,7 @@ it('halts while over a third of the members are offline, and resumes when one re
     expect.stringContaining(bob.waypost.id),
   ])
   const second = agreement.propose('second', 2)
-  await openAgreement((await enter()).room)
+  await openAgreement((await enter()).room).ready
   expect((await second).number).toBe(2)
   await expect.poll(() => agreement.error).toBeUndefined()
 })
@@ -209,7 +209,8 @@ it('sends no vote from a tab that has lost the voting lock without noticing, and
     await openClient(edge.url, { identity: 'bob', directory }),
   ]
   const agreement = await openAgreement(await ada.room(name).ready, { members: [ada.id, bob.id] })
-  const stale = await openAgreement(await bob.room(name).ready)
+    .ready
+  const stale = await openAgreement(await bob.room(name).ready).ready
   await stale.propose('first', 1)
 
   // This is what another tab does when it takes over the voting.
@@ -234,7 +235,7 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
     clients: [waypost],
     agreements: [agreement],
   } = await agree(1)
-  await expect(openAgreement(await waypost.room('unlisted').ready)).rejects.toThrow(
+  await expect(openAgreement(await waypost.room('unlisted').ready).ready).rejects.toThrow(
     /not enabled for this room/,
   )
   await expect(agreement.propose('members', [])).rejects.toThrow(/use updateMembers/)
@@ -293,7 +294,7 @@ it('lifts all bans and emits a problem event for members when an administrator d
     code: 'declined',
   })
   expect([rooms[0].peers, received]).toEqual([[], []])
-  expect((await openAgreement(again)).members).toEqual([eve.id])
+  expect((await openAgreement(again).ready).members).toEqual([eve.id])
 })
 
 it('decides under an upload limit, and charges its votes to the consensus share', async () => {

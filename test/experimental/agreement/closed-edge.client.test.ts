@@ -19,7 +19,7 @@ it('closes the room for every identity of a banned user', async () => {
   const enter = async (userId: string) =>
     (await openClient(edge.url, withAccess({ userId }))).room(name).ready
   const [ada, eve] = [await enter('ada'), await enter('eve')]
-  await (await openAgreement(ada)).propose('ban/eve', true)
+  await (await openAgreement(ada).ready).propose('ban/eve', true)
   await expect.poll(() => eve.state).toBe('closed')
   expect(await codeOf(enter('eve'))).toBe('not-allowed')
   expect(await codeOf(enter('bob'))).toBe('none')
@@ -28,7 +28,7 @@ it('closes the room for every identity of a banned user', async () => {
 it('does not let a read-only user create an agreement', async () => {
   const name = newRoom()
   const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).room(name).ready
-  expect(await codeOf(openAgreement(room))).toBe('not-allowed')
+  expect(await codeOf(openAgreement(room).ready)).toBe('not-allowed')
 })
 
 it('lets a read-only member follow decisions, but not propose or vote', async () => {
@@ -39,7 +39,7 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const agreements: Agreement[] = []
 
   for (const client of [...writers, reader]) {
-    agreements.push(await openAgreement(await client.room(name).ready, { members }))
+    agreements.push(await openAgreement(await client.room(name).ready, { members }).ready)
   }
 
   const [first, , third, readOnly] = agreements as [Agreement, Agreement, Agreement, Agreement]
@@ -62,13 +62,13 @@ it("lists members by user id, and gives an absent user's vote to the device that
   const [name, ada, bob] = [newRoom(), newUser('ada'), newUser('bob')]
   const members = [{ userId: ada }, { userId: bob }]
   const room = await (await openUser(edge.url, ada)).room(name).ready
-  expect(await codeOf(openAgreement(room, { members }))).toBe('user-unknown')
+  expect(await codeOf(openAgreement(room, { members }).ready)).toBe('user-unknown')
   await (await openUser(edge.url, bob, 1)).close()
   await (await openUser(edge.url, bob, 2)).close()
-  const agreement = await openAgreement(room, { members })
+  const agreement = await openAgreement(room, { members }).ready
   const open = async (device: number) => {
     const client = await openUser(edge.url, bob, device)
-    return openAgreement(await client.room(name).ready, { members, approve: () => true })
+    return openAgreement(await client.room(name).ready, { members, approve: () => true }).ready
   }
 
   const laptop = await open(1)

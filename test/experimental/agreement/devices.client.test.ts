@@ -55,9 +55,9 @@ it('lets only one device of a member sign for each decision, and moves the vote 
   const laptopRoom = await laptop.room(name).ready
   const agreement = await openAgreement(await ada.room(name).ready, {
     members: [ada.id, laptop.id],
-  })
-  const onLaptop = await openAgreement(laptopRoom)
-  const onPhone = await openAgreement(await phone.room(name).ready, { approve: () => true })
+  }).ready
+  const onLaptop = await openAgreement(laptopRoom).ready
+  const onPhone = await openAgreement(await phone.room(name).ready, { approve: () => true }).ready
   await agreement.propose('first', 1)
   await expect.poll(() => onPhone.get('first')).toBeDefined()
   await onPhone.propose('second', 2)
@@ -73,7 +73,7 @@ it('lets only one device of a member sign for each decision, and moves the vote 
   await laptop.close()
   const reloaded = await openAgreement(
     await (await start(secret, laptopDirectory)).room(name).ready,
-  )
+  ).ready
   await agreement.updateMembers([ada.id, laptop.id])
   await agreement.propose('sixth', 6)
   expect([reloaded.canVote, [...byPhone]]).toEqual([false, [4, 5, 6]])
@@ -84,8 +84,9 @@ it('gives the vote to the device that was in the room, even if it reloads before
   const [ada, bob] = [await openClient(edge.url), await start(secret, directory)]
   await bob.room(name).ready
   const agreement = await openAgreement(await ada.room(name).ready, { members: [ada.id, bob.id] })
+    .ready
   await bob.close()
-  await openAgreement(await (await start(secret, directory)).room(name).ready)
+  await openAgreement(await (await start(secret, directory)).room(name).ready).ready
   expect((await agreement.propose('colour', 'red')).number).toBe(1)
 })
 
@@ -98,14 +99,14 @@ it('lets a replacement device vote only after the other members have decided so'
   const agreements: Agreement[] = []
 
   for (const client of others) {
-    agreements.push(await openAgreement(await client.room(name).ready, { members }))
+    agreements.push(await openAgreement(await client.room(name).ready, { members }).ready)
   }
 
   await lost.close()
 
   const replacement = await start(secret)
   const votes = votesOf(replacement)
-  const agreement = await openAgreement(await replacement.room(name).ready)
+  const agreement = await openAgreement(await replacement.room(name).ready).ready
   expect(agreement.canVote).toBe(false)
   await agreement.moveVoteHere()
   await agreements[0]?.close()
@@ -120,6 +121,7 @@ it('gives the vote of an absent member to the device that generated its identity
     await openClient(edge.url, { identity: 'bob', directory: original }),
   ]
   const agreement = await openAgreement(await ada.room(name).ready, { members: [ada.id, bob.id] })
+    .ready
   await identitiesIn(copy).import(
     'bob',
     await identitiesIn(original).export('bob', 'words'),
@@ -128,9 +130,9 @@ it('gives the vote of an absent member to the device that generated its identity
 
   const restored = await openAgreement(
     await (await openClient(edge.url, { identity: 'bob', directory: copy })).room(name).ready,
-  )
+  ).ready
   expect(await codeOf(agreement.propose('colour', 'red', { timeoutMs: 300 }))).toBe('timeout')
   expect([restored.canVote, restored.missing]).toEqual([false, [bob.id]])
-  await openAgreement(await bob.room(name).ready)
+  await openAgreement(await bob.room(name).ready).ready
   await expect.poll(() => restored.get('colour')?.value).toBe('red')
 })

@@ -28,9 +28,14 @@ afterAll(() => edge.stop())
 
 async function fourMembers(options: AgreementOptions = {}) {
   const network = `voters-${++networks}`
-  const open = async () => openAgreement(await openClient(edge.url, { network }), options)
+  const open = async () => openAgreement(await openClient(edge.url, { network }), options).ready
   const first = await openClient(edge.url, { network })
-  const [ada, bob] = await Promise.all([openAgreement(first, options), open(), open(), open()])
+  const [ada, bob] = await Promise.all([
+    openAgreement(first, options).ready,
+    open(),
+    open(),
+    open(),
+  ])
   await expect.poll(() => ada.members.length, SLOWLY).toBe(4)
 
   return { network, open, first, ada, bob }
@@ -77,7 +82,7 @@ it('sends a new peer a checkpoint with the newest decision for each key, which i
 
   for (const visit of ['first', 'second']) {
     const client = await openClient(edge.url, { network, identity: 'eve', directory })
-    const late = await openAgreement(client)
+    const late = await openAgreement(client).ready
 
     for (const key of keys) {
       expect(late.get(key)).toMatchObject({ id: ada.get(key)?.id, number: ada.get(key)?.number })

@@ -28,7 +28,7 @@ it.each([
     const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
     const attack = async () => {
       const room = await eve.room(name, { password: guess }).ready
-      return { room, agreement: await openAgreement(room) }
+      return { room, agreement: await openAgreement(room).ready }
     }
     const first = await attack()
     await first.agreement.propose(`ban/${ada.id}`, true)
@@ -38,7 +38,7 @@ it.each([
     await first.room.close()
 
     const room = await ada.room(name, { password }).ready
-    const agreement = await openAgreement(room)
+    const agreement = await openAgreement(room).ready
     expect([agreement.members, agreement.get('done')]).toEqual([[ada.id], undefined])
     await agreement.propose('secret', 42)
     await room.close()
@@ -50,7 +50,7 @@ it('shares one agreement among all peers that know the password, and hides a ban
   const name = newRoom()
   const enter = async () => (await openClient(edge.url)).room(name, { password }).ready
   const [ada, bob, troll] = [await enter(), await enter(), await enter()]
-  const [founded, opened] = [await openAgreement(ada), await openAgreement(bob)]
+  const [founded, opened] = [await openAgreement(ada).ready, await openAgreement(bob).ready]
   expect(opened.id).toBe(founded.id)
   await expect.poll(() => bob.peers.length).toBe(2)
   await founded.propose(`ban/${getApplicationRoom(troll, 'test').waypost.id}`, true)
@@ -59,7 +59,7 @@ it('shares one agreement among all peers that know the password, and hides a ban
 
 it('refuses an agreement in a room whose password the edge does not expect, and names the setting to change', async () => {
   const room = await (await openClient(edge.url)).room('lobby', { password }).ready
-  await expect(openAgreement(room)).rejects.toMatchObject({
+  await expect(openAgreement(room).ready).rejects.toMatchObject({
     code: 'not-allowed',
     hint: expect.stringContaining('AGREEMENT_PASSWORD_ROOMS'),
   })

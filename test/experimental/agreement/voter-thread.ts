@@ -35,7 +35,7 @@ async function runCommand(command: Command): Promise<unknown> {
         await openAgreement(await client.room('hall').ready, {
           members: command.members,
           ...LIMITS,
-        }),
+        }).ready,
       )
     }
 

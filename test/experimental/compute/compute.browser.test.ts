@@ -35,7 +35,7 @@ it('runs one job from one task file on a page and a Node peer, whichever of them
   await openComputeIn(page, where)
   const room = await (await openClient(edge.url)).room(where.room).ready
   const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { execArgv: [] })
-  const server = await openCompute(room, { worker, workers: 1 })
+  const server = await openCompute(room, { worker, workers: 1 }).ready
   await expect.poll(() => page.evaluate(() => computing.compute.peers.length)).toBe(1)
   await expect.poll(() => server.peers.length).toBe(1)
 

@@ -23,7 +23,7 @@ afterAll(() => edge.stop())
 
 async function group(size: number) {
   const { name, clients, rooms } = await openRoom(edge.url, Array(size).fill({}))
-  const all = await Promise.all(rooms.map((room) => openCompute(room)))
+  const all = await Promise.all(rooms.map((room) => openCompute(room).ready))
   for (const compute of all) {
     await expect.poll(() => compute.peers.length).toBe(size - 1)
   }
@@ -88,8 +88,8 @@ it('runs tasks in worker threads, replaces a thread that exits or is stopped, an
     threads.push(new Worker(new URL('./tasks.ts', import.meta.url), { execArgv: [] }))
     return threads.at(-1)!
   }
-  await openCompute(rooms[0]!, { worker, workers: 1 })
-  const owner = await openCompute(rooms[1]!)
+  await openCompute(rooms[0]!, { worker, workers: 1 }).ready
+  const owner = await openCompute(rooms[1]!).ready
   await expect.poll(() => owner.peers.length).toBe(1)
   const map = (task: string, input: unknown, timeoutMs = 60_000) =>
     owner.map([input], task, { copies: 1, timeoutMs })
@@ -111,7 +111,7 @@ it.each([
   const { rooms } = await openRoom(edge.url, [{}])
   const compute = await openCompute(rooms[0]!, {
     worker: () => new Worker(script, { eval: true, execArgv: [] }),
-  })
+  }).ready
   await expect(compute.map([1], 'square')).rejects.toThrow(message)
 })
 
@@ -134,10 +134,10 @@ it('explains how to fix invalid arguments', async () => {
   const { all, rooms, clients } = await group(1)
   const [compute] = all
   const failures: [() => Promise<unknown>, string][] = [
-    [() => openCompute(clients[0] as never), 'must be a room'],
-    [() => openCompute(rooms[0]!, { workers: 3 }), 'is already open with'],
-    [() => openCompute(rooms[0]!, { clusters: 'on' as never }), 'must be true or false'],
-    [() => openCompute(rooms[0]!, { worker: {} as never }), 'worker must be a function'],
+    [() => openCompute(clients[0] as never).ready, 'must be a room'],
+    [() => openCompute(rooms[0]!, { workers: 3 }).ready, 'is already open with'],
+    [() => openCompute(rooms[0]!, { clusters: 'on' as never }).ready, 'must be true or false'],
+    [() => openCompute(rooms[0]!, { worker: {} as never }).ready, 'worker must be a function'],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
     [() => compute.average([1], { examples: 0 }), 'examples must be a whole number'],
     [() => compute.average([1], { waitMs: Infinity }), 'waitMs must be a number'],
@@ -149,7 +149,7 @@ it('explains how to fix invalid arguments', async () => {
     [() => compute.map([1], 'task', { job: 'nightly' }), "identity: 'me'"],
     [() => compute.map([1], 'task', { signal: AbortSignal.abort() }), 'map was aborted'],
     [
-      async () => compute.load(await (await openDht(clients[0]!)).put(new Uint8Array(64))),
+      async () => compute.load(await (await openDht(clients[0]!).ready).put(new Uint8Array(64))),
       'is not a checkpoint',
     ],
   ]
@@ -166,7 +166,7 @@ it('loads a checkpoint after the peer that saved it has left, but not once all h
   const weights = Float32Array.from({ length: 100_000 }, Math.random)
   const [large, small] = [await all[0].save(weights), await all[0].save([1, 2])]
   await clients[0]!.close()
-  const late = await openCompute(await (await openClient(edge.url)).room(name).ready)
+  const late = await openCompute(await (await openClient(edge.url)).room(name).ready).ready
   expect(Buffer.from((await late.load(large)).buffer).equals(Buffer.from(weights.buffer))).toBe(
     true,
   )
@@ -178,7 +178,7 @@ it('loads a checkpoint after the peer that saved it has left, but not once all h
 
 it('stops loading content that is too large to be a checkpoint', async () => {
   const { all, clients } = await group(1)
-  const cid = await (await openDht(clients[0]!)).put(new Uint8Array(17 * 2 ** 20))
+  const cid = await (await openDht(clients[0]!).ready).put(new Uint8Array(17 * 2 ** 20))
   // An exception that escaped from the DHT's progress callback would be uncaught, and fail the run.
   await expect(all[0].load(cid)).rejects.toThrow('is not a checkpoint')
 })
@@ -186,7 +186,7 @@ it('stops loading content that is too large to be a checkpoint', async () => {
 it('replicates a checkpoint to three other peers before save resolves', async () => {
   const { all, clients } = await group(5)
   const cid = await all[0].save(Float32Array.from({ length: 20_000 }, Math.random))
-  expect(await (await openDht(clients[0]!)).providers(cid)).toHaveLength(4)
+  expect(await (await openDht(clients[0]!).ready).providers(cid)).toHaveLength(4)
 })
 
 it('deletes the oldest checkpoint when local storage is full', async () => {

@@ -41,7 +41,7 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
       const url = URL.createObjectURL(new Blob([source], { type: 'text/javascript' }))
       const options =
         worker === 'none' ? {} : { worker: () => new Worker(url, { name: worker }), workers: 1 }
-      const compute = await sdk.openCompute(room, options)
+      const compute = await sdk.openCompute(room, options).ready
       globalThis.computing = {
         waypost,
         room,

@@ -29,7 +29,7 @@ it(
     const dags = await Promise.all(
       agreements
         .slice(0, 2)
-        .map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 })),
+        .map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 }).ready),
     )
 
     const startMs = performance.now()
@@ -42,7 +42,7 @@ it(
     }
 
     const exchangedMs = performance.now()
-    const third = await openDag(await openAgreement(roomOfThird), 'seats', SEATS)
+    const third = await openDag(await openAgreement(roomOfThird).ready, 'seats', SEATS).ready
     await expect.poll(() => third.pending + third.data.size, { timeout: 300_000 }).toBe(1_000)
     const heldMs = performance.now()
     const finals = await Promise.all(appends)

@@ -1,7 +1,7 @@
 // Tests the DAG with real clients, real signatures and an edge in workerd.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { getAgreementAccess } from '../../../client/experimental/agreement/access.ts'
+import { getOpenAgreement } from '../../../client/experimental/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { verifyVertex } from '../../../client/experimental/dag/index.ts'
 import { getFeatureHost } from '../../../client/host/index.ts'
@@ -83,7 +83,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
     await sign('2A'),
   ]
 
-  const access = getAgreementAccess(agreements[3], 'test')
+  const access = getOpenAgreement(agreements[3], 'test').getAccess()
   let isDecided = false
 
   for (const key of ['waypost/dag/seats', 'waypost/dag/unopened']) {
@@ -114,13 +114,13 @@ it('lets two validators decide for members that only append and verify', async (
   const members = clients.map(({ id }) => id)
   const validators = members.slice(0, 2)
   const agreements = (await Promise.all(
-    rooms.map((room) => openAgreement(room, { members, validators, approve: () => true })),
+    rooms.map((room) => openAgreement(room, { members, validators, approve: () => true }).ready),
   )) as Four<Agreement>
   const [validator, , , member] = agreements
 
   expect([member.canVote, member.validators.toSorted()]).toEqual([false, validators.toSorted()])
   expect(await codeOf(member.updateMembers(members, { validators: members }))).toBe('not-allowed')
-  expect(await codeOf(openAgreement(rooms[0]!, { members }))).toBe('unverified')
+  expect(await codeOf(openAgreement(rooms[0]!, { members }).ready)).toBe('unverified')
 
   const dags = await openAll(agreements)
   const codes = await Promise.all(dags.slice(2).map((dag) => codeOf(dag.append('1A'))))
@@ -147,12 +147,13 @@ it('shows a promoted member the open proposals, which went only to the validator
   const never = new Promise<boolean>(() => {})
 
   const [agreement] = (await Promise.all(
-    rooms.map((room, at) =>
-      openAgreement(room, {
-        members,
-        validators: [proposer, undecided],
-        approve: ({ key }) => (members[at] === undecided && key === 'colour' ? never : true),
-      }),
+    rooms.map(
+      (room, at) =>
+        openAgreement(room, {
+          members,
+          validators: [proposer, undecided],
+          approve: ({ key }) => (members[at] === undecided && key === 'colour' ? never : true),
+        }).ready,
     ),
   )) as Four<Agreement>
 

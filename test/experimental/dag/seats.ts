@@ -16,13 +16,13 @@ export const SEATS: DagOptions<string, string> = {
 export async function agree(count: number, url: string) {
   const { name, clients, rooms } = await openRoom(url, Array(count).fill({}))
   const members = clients.map(({ id }) => id)
-  const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members })))
+  const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members }).ready))
 
   return { name, clients: clients as Four<ReadyWaypost>, agreements: agreements as Four<Agreement> }
 }
 
 export const openAll = (agreements: readonly Agreement[]) =>
-  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS))) as Promise<
+  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS).ready)) as Promise<
     Four<Dag<string, string>>
   >
 export const orderOf = (dag: Pick<Dag, 'history'>) => dag.history().map(({ id }) => id)

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { getAgreementAccess } from '../../../client/experimental/agreement/access.ts'
+import { getOpenAgreement } from '../../../client/experimental/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { RunningMember } from '../../../client/experimental/agreement/member.ts'
 import { openDag, openNetworkState } from '../../../client/experimental/dag/index.ts'
@@ -26,7 +26,7 @@ afterAll(() => edge.stop())
 
 it('bounds the pending vertices of a member', async () => {
   const { agreements } = await agree(1, edge.url)
-  const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 })
+  const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 }).ready
   const append = () => dag.append(new Uint8Array(15_000), { timeoutMs: 390_000 })
   expect(await codeOf(Promise.all(Array.from({ length: 420 }, append)))).toBe('queue-full')
   expect(dag.pending).toBe(411)
@@ -38,10 +38,10 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   const name = newRoom()
   const start = async (identity: string) => {
     const client = await openClient(edge.url, { identity, directory })
-    return { client, agreement: await openAgreement(await client.room(name).ready) }
+    return { client, agreement: await openAgreement(await client.room(name).ready).ready }
   }
   const ada = await start('ada')
-  const first = await openDag(ada.agreement, 'seats', { ...SEATS, batchMs: 1 })
+  const first = await openDag(ada.agreement, 'seats', { ...SEATS, batchMs: 1 }).ready
 
   for (let row = 1; row <= 34; row++) {
     await first.append(`${row}A`)
@@ -50,19 +50,19 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   expect([first.checkpoint, first.history().length]).toEqual([34, 32])
 
   const bob = await start('bob')
-  expect(await codeOf(openDag(bob.agreement, 'seats', { ...SEATS, timeoutMs: 1_000 }))).toBe(
+  expect(await codeOf(openDag(bob.agreement, 'seats', { ...SEATS, timeoutMs: 1_000 }).ready)).toBe(
     'timeout',
   )
   await ada.agreement.updateMembers([ada.client.id, bob.client.id])
-  const late = await openDag(bob.agreement, 'seats', SEATS)
+  const late = await openDag(bob.agreement, 'seats', SEATS).ready
   expect([late.data, late.history()]).toEqual([first.data, []])
   await late.append('1B')
   await expect.poll(() => first.checkpoint).toBe(35)
 
   await Promise.all([ada.client.close(), bob.client.close()])
-  const alone = await openDag((await start('ada')).agreement, 'seats', SEATS)
+  const alone = await openDag((await start('ada')).agreement, 'seats', SEATS).ready
   expect([alone.data.size, alone.error?.code]).toEqual([35, 'too-few-peers'])
-  const other = await openDag((await start('bob')).agreement, 'seats', SEATS)
+  const other = await openDag((await start('bob')).agreement, 'seats', SEATS).ready
   expect(await codeOf(other.append('1A'))).toBe('declined')
 })
 
@@ -75,9 +75,9 @@ it('stores a batch once, however often a member proposes it', async () => {
   const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
   const { storage, signal } = getFeatureHost(clients[(first + 1) % 4] as ReadyWaypost, 'dag')
   const commit = vi.spyOn(storage, 'commit')
-  const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 })
-  const access = getAgreementAccess(evil, 'test')
-  const own = await openDag(evil, 'seats')
+  const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 }).ready
+  const access = getOpenAgreement(evil, 'test').getAccess()
+  const own = await openDag(evil, 'seats').ready
   const summary = Promise.withResolvers<unknown>()
   access.claim('waypost/dag/seats', signal, {
     requestApproval: ({ value }) => summary.resolve(value),
@@ -103,7 +103,7 @@ it('stores a batch once, however often a member proposes it', async () => {
 it('closes the DAG of a member whose `apply` computes other data', async () => {
   const { agreements } = await agree(4, edge.url)
   const [honest] = await openAll(agreements.slice(0, 3))
-  const odd = await openDag(agreements[3], 'seats', { apply: () => false })
+  const odd = await openDag(agreements[3], 'seats', { apply: () => false }).ready
   await honest.append('1A')
   await expect.poll(() => [odd.state, odd.error?.code]).toEqual(['closed', 'checkpoint-mismatch'])
 })
@@ -122,7 +122,9 @@ it('lets both devices of a user append on a closed edge', async () => {
   const agreements: Agreement[] = []
 
   for (const room of rooms) {
-    agreements.push(await openAgreement(room, { members: [{ userId: ada }, { userId: bob }] }))
+    agreements.push(
+      await openAgreement(room, { members: [{ userId: ada }, { userId: bob }] }).ready,
+    )
   }
 
   const dags = await openAll(agreements)
@@ -139,7 +141,7 @@ it('lets both devices of a user append on a closed edge', async () => {
 it('records nodes that join and leave, and links that are established and fail', async () => {
   const { clients, agreements } = await agree(7, edge.url)
   const states = await Promise.all(
-    agreements.map((each) => openNetworkState(each, { capabilities: ['relay'] })),
+    agreements.map((each) => openNetworkState(each, { capabilities: ['relay'] }).ready),
   )
   const [network, , leaver] = states as Four<(typeof states)[number]>
   const changes = () =>

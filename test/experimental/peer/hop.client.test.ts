@@ -20,6 +20,7 @@ it('runs as a listed hop with --hop-layer, serves a user, and exits cleanly', as
   await using peer = new PeerProcess([edge.url, '--hop-layer', 'entry', '--directory', directory])
   const trustedHops = [await peer.prints(/ id (\w+)/)]
   const routes = await openPrivateRoutes(await openClient(edge.url), { hop: false, trustedHops })
+    .ready
   await expect.poll(routes.status, { timeout: 90_000 }).toMatchObject({ hops: 1, users: 1 })
   await peer.prints(/hop: in the entry layer/)
   expect(await peer.stop()).toBe(0)

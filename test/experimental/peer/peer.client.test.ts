@@ -84,8 +84,8 @@ it('serves content after its owner has left, respects its disk limit, and accept
 
   const bytes = randomBytes(300_000)
   const [small, large] = [
-    await (await openDht(owner)).put(bytes),
-    await (await openDht(owner)).put(randomBytes(300_000)),
+    await (await openDht(owner).ready).put(bytes),
+    await (await openDht(owner).ready).put(randomBytes(300_000)),
   ]
   expect(await ask(stranger, { content: small })).toMatch(/not an admin/)
   expect(await ask(owner, { content: 'nonsense' })).toMatch(/^refused: expected/)
@@ -104,7 +104,7 @@ it('serves content after its owner has left, respects its disk limit, and accept
 
   await owner.close()
   await expect.poll(() => peer.tasks.every(({ state }) => state === 'active')).toBe(true)
-  expect(bytes.equals(await (await openDht(await openNode(edge.url))).get(small))).toBe(true)
+  expect(bytes.equals(await (await openDht(await openNode(edge.url)).ready).get(small))).toBe(true)
 })
 
 it('stops hosting a document that outgrows the disk limit', async () => {

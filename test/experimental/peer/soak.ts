@@ -51,9 +51,9 @@ export async function soak({
   using router = await TestRouter.start('pcp', 4_000)
   const owner = await connect(edge.url, { identity: 'owner', directory })
   const invitation = await (await openPrivateDocument(owner, 'notes').ready).members.invite('read')
-  const cid = await (await openDht(owner)).put(randomBytes(2_000_000))
+  const cid = await (await openDht(owner).ready).put(randomBytes(2_000_000))
   await owner.room('owner').ready
-  await (await openDht(owner)).announce({ rooms: ['owner'] })
+  await (await openDht(owner).ready).announce({ rooms: ['owner'] })
 
   const tasks = ['--topic', 'news', '--document', invitation, '--content', cid, '--relay']
   const args = [edge.url, ...tasks, '--directory', directory, '--gateway', router.gateway]
@@ -64,7 +64,7 @@ export async function soak({
     await peer.prints(new RegExp(`${kind} .*: active`))
   }
 
-  await (await openDht(owner)).forget(cid)
+  await (await openDht(owner).ready).forget(cid)
   await owner.close()
 
   const faults: string[] = []
@@ -95,7 +95,9 @@ export async function soak({
   }
 
   await using reader = await connect(edge.url)
-  await (await openDht(reader)).get(cid).catch(({ message }) => faults.push(`content: ${message}`))
+  await (await openDht(reader).ready)
+    .get(cid)
+    .catch(({ message }) => faults.push(`content: ${message}`))
 
   const code = await peer.stop()
   print(peer.output.replace(/^.* (?:port mapping: public|\d+ links).*\n/gm, ''))

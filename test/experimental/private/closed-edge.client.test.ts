@@ -15,12 +15,14 @@ it('lists hops and opens mailboxes only for users with a token', async () => {
   onTestFinished(() => edge.stop())
   const token = () => createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['lobby'] })
   const open = async (hop: 'entry' | 'delivery') =>
-    openPrivateRoutes(await openClient(edge.url, { token }), { hop })
+    openPrivateRoutes(await openClient(edge.url, { token }), { hop }).ready
   const [entry] = await Promise.all([open('entry'), open('delivery')])
   expect(await entry.address({ timeoutMs: 90_000 })).toHaveLength(1_798)
   await expect.poll(entry.status, { timeout: 90_000 }).toMatchObject({ hops: 2, users: 1 })
   expect((await fetch(`${edge.url}/v1/private/hops`)).status).toBe(401)
-  expect(await codeOf(openClient(edge.url).then(openPrivateRoutes))).toBe('not-allowed')
+  expect(
+    await codeOf(openClient(edge.url).then((waypost) => openPrivateRoutes(waypost).ready)),
+  ).toBe('not-allowed')
 })
 
 it('stops requesting tokens in the background once the edge rejects them, until the routes are reopened', async () => {
@@ -39,5 +41,5 @@ it('stops requesting tokens in the background once the edge rejects them, until 
   expect(await poll(2)).toEqual(['not-allowed', 'not-allowed'])
   expect(token).not.toHaveBeenCalled()
   secret = TOKEN_SECRET
-  await (await openPrivateRoutes(waypost, { hop: false })).close()
+  await (await openPrivateRoutes(waypost, { hop: false }).ready).close()
 })

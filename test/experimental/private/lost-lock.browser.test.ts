@@ -9,7 +9,7 @@ it('closes private routes whose lock is lost, because another tab can then open 
   onTestFinished(() => browser.close().then(() => edge.stop()))
   const page = await browser.page()
   const routes = await page.evaluateHandle(
-    async (url) => sdk.openPrivateRoutes(await sdk.connect(url, { identity: 'ada' })),
+    async (url) => sdk.openPrivateRoutes(await sdk.connect(url, { identity: 'ada' })).ready,
     edge.url,
   )
   await losesLock(page, 'private/')

@@ -34,7 +34,7 @@ export async function openPeer(
   connectWith = connect,
 ): Promise<PrivatePeer> {
   const waypost = await connectWith(edge, how)
-  const routes = await openPrivateRoutes(waypost, options)
+  const routes = await openPrivateRoutes(waypost, options).ready
   const peer: PrivatePeer = { waypost, routes, tips: routes.channel('tips'), received: [] }
   peer.tips.on('message', (text, { from, via }) => {
     peer.received.push({ text, from: from.id, via, atMs: Date.now() })

@@ -147,10 +147,10 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     const expired = toBase64url(Buffer.from(to, 'base64url').fill(0, 1_344))
     await expect(ada.tips.send('hi', { to: expired })).rejects.toThrow(/has expired/)
     expect(await codeOf(ada.tips.send('hi', { to, signal: AbortSignal.abort() }))).toBe('aborted')
-    await expect(openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).rejects.toThrow(
+    expect(() => openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).toThrow(
       /already open with another `shareAddress`/,
     )
-    await expect(openPrivateRoutes(ada.waypost, { hop: 'exit' as 'entry' })).rejects.toThrow(
+    expect(() => openPrivateRoutes(ada.waypost, { hop: 'exit' as 'entry' })).toThrow(
       /hop cannot be 'exit'/,
     )
 
@@ -166,6 +166,6 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await expect(alone.routes.address(FOREVER)).rejects.toMatchObject(shortage)
     await expect(alone.tips.request('hi', { to, ...FOREVER })).rejects.toMatchObject(shortage)
     await alone.routes.close()
-    await (await openPrivateRoutes(alone.waypost, { hop: false })).close()
+    await (await openPrivateRoutes(alone.waypost, { hop: false }).ready).close()
   })
 })

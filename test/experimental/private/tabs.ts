@@ -21,7 +21,7 @@ async function openHops(browser: TestBrowser, edge: string): Promise<Page[]> {
   }
 
   const open = async (edge: string) => {
-    globalThis.hopRoutes = await sdk.openPrivateRoutes(await sdk.connect(edge), { hop: true })
+    globalThis.hopRoutes = await sdk.openPrivateRoutes(await sdk.connect(edge), { hop: true }).ready
   }
   await Promise.all(pages.map((page) => page.evaluate(open, edge)))
 

@@ -601,7 +601,7 @@ export class Workload {
   async #openAgreement(members: readonly string[]): Promise<undefined> {
     this.#agreement = await openAgreement(await this.#waypost.room('vote', OPEN_LIMITS).ready, {
       members,
-    })
+    }).ready
     this.#agreement.on('state', this.#recordState('agreement'))
     this.#agreement.on('decision', ({ number, key }) =>
       this.#record({ type: 'decision', number, key: key as Key }),

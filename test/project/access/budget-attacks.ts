@@ -142,7 +142,7 @@ export const ATTACKS = {
     await using waypost = await openClient(url)
     const room = await waypost.room(newRoom()).ready
     const code = await codeOf(
-      openAgreement(room).then((agreement) => agreement.propose('key', 'value')),
+      openAgreement(room).ready.then((agreement) => agreement.propose('key', 'value')),
     )
     expect(['none', 'quota']).toContain(code)
 

@@ -233,7 +233,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
   while (await putEnvelope(url, owner)) {}
   await edge.evict()
   await edge.replaceIsolates()
-  expect(await codeOf((await openDht(ada.waypost)).put(new Uint8Array(10)))).toBe('quota')
+  expect(await codeOf((await openDht(ada.waypost).ready).put(new Uint8Array(10)))).toBe('quota')
   expect(await codeOf(ada.mail.send('hello', { to: bob.id }))).toBe('quota')
   await exhaust(url, [ATTACKS['shared documents'], ATTACKS['private mailboxes']])
 
@@ -257,7 +257,7 @@ it('gives each user of a closed edge one budget, regardless of the addresses tha
   })
   const put = async (userId: string, address: string) => {
     const waypost = await openClient(edge.urlFrom(address), withAccess({ userId }))
-    return codeOf((await openDht(waypost)).put(crypto.getRandomValues(new Uint8Array(10))))
+    return codeOf((await openDht(waypost).ready).put(crypto.getRandomValues(new Uint8Array(10))))
   }
   expect(await put('ada', '203.0.113.1')).toBe('none')
   expect(await put('ada', '203.0.113.2')).toBe('quota')
@@ -298,7 +298,7 @@ it("reports Cloudflare's own limits as the cause of a failure", async () => {
   await using edge = await startCloudEdge({ cloud: FAST })
   const waypost = await openClient(edge.url)
   await edge.setLimits({ rowsWritten: 0 })
-  expect(await codeOf((await openDht(waypost)).put(new Uint8Array(10)))).toBe('quota')
+  expect(await codeOf((await openDht(waypost).ready).put(new Uint8Array(10)))).toBe('quota')
   expect(await healthOf(edge)).toMatchObject({
     status: 'quota',
     reason: expect.stringContaining('rows written'),

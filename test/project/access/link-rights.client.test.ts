@@ -41,8 +41,8 @@ it.each([
       dht: await openClient(edge.url, withAccess({ rights: ['join', 'dht'] })),
       mail: await openClient(edge.url, withAccess({ rights: ['join', 'mail'] })),
     }
-    await (await openDht(victim)).put(new Uint8Array(1))
-    await openPrivateRoutes(victim)
+    await (await openDht(victim).ready).put(new Uint8Array(1))
+    await openPrivateRoutes(victim).ready
 
     for (const waypost of [victim, senders.dht, senders.mail]) {
       await join(waypost, name)

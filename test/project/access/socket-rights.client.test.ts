@@ -76,7 +76,7 @@ const ACTIONS = {
   // Voting needs four members, so it is tested in
   // test/experimental/agreement/closed-edge.client.test.ts.
   '/v1/agreements/{room}': {
-    found: async (user, _, name) => isAccepted(openAgreement(await user.room(name).ready)),
+    found: async (user, _, name) => isAccepted(openAgreement(await user.room(name).ready).ready),
   },
   // These sockets open only for users who have the right to perform every action on them.
   '/v1/mailboxes/{id}': {},

@@ -94,7 +94,10 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
   })
 
   const room = await waypost.room('team').ready
-  const [topic, agreement] = [await openTopic(waypost, 'news').ready, await openAgreement(room)]
+  const [topic, agreement] = [
+    await openTopic(waypost, 'news').ready,
+    await openAgreement(room).ready,
+  ]
   const document = await openDocument(waypost.room('notes', { password: 'correct horse' })).ready
   const received: unknown[] = []
   room.channel('chat').on('message', (message) => received.push(message))

@@ -28,7 +28,9 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   onTestFinished(() => rmSync(directory, { recursive: true }))
   await using waypost = await connect(edge.url, { network: 'staging', identity: 'ada', directory })
   await expect.soft(waypost.room('lobby').ready).rejects.toMatchObject(refusal)
-  await expect.soft((await openDht(waypost)).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
+  await expect
+    .soft((await openDht(waypost).ready).put(new Uint8Array(1)))
+    .rejects.toMatchObject(refusal)
   await using other = await connect(edge.url)
   await expect
     .soft(waypost.channel('mail').send('hello', { to: other.id }))
@@ -43,8 +45,10 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
 it('refuses agreements and private routes, and shows the setting that would enable them', async () => {
   await using waypost = await connect(edge.url)
   const room = await waypost.room('lobby').ready
-  await expect.soft(openAgreement(room)).rejects.toMatchObject(naming('FEATURES = "agreement"'))
   await expect
-    .soft(openPrivateRoutes(waypost, { hop: false }))
+    .soft(openAgreement(room).ready)
+    .rejects.toMatchObject(naming('FEATURES = "agreement"'))
+  await expect
+    .soft(openPrivateRoutes(waypost, { hop: false }).ready)
     .rejects.toMatchObject(naming('FEATURES = "private"'))
 })

@@ -36,7 +36,7 @@ async function expectCause(
     document: async () =>
       (await openPrivateDocument(waypost, 'notes', limit).ready).members.invite('read', limit),
     mail: () => waypost.channel('mail').send('hello', { to, ...limit }),
-    dht: async () => (await openDht(waypost)).put(new Uint8Array(10), limit),
+    dht: async () => (await openDht(waypost).ready).put(new Uint8Array(10), limit),
   }
 
   await Promise.all(

@@ -53,26 +53,29 @@ const KINDS = {
     conflicting: { version: 2 },
   }),
   agreement: kind({
-    open: async (waypost, name, options) => openAgreement(await waypost.room(name).ready, options),
+    open: async (waypost, name, options) =>
+      openAgreement(await waypost.room(name).ready, options).ready,
     use: (agreement) => agreement.propose(crypto.randomUUID(), 1),
   }),
   DAG: kind({
     open: async (waypost, name, options) =>
-      openDag(await openAgreement(await waypost.room(name).ready), 'log', options),
+      openDag(await openAgreement(await waypost.room(name).ready).ready, 'log', options).ready,
     use: (dag) => dag.append(1),
     conflicting: { batchMs: 1 },
   }),
   compute: kind({
-    open: async (waypost, name, options) => openCompute(await waypost.room(name).ready, options),
+    open: async (waypost, name, options) =>
+      openCompute(await waypost.room(name).ready, options).ready,
     use: (compute) => compute.map([], 'nothing'),
     conflicting: { workers: 1 },
   }),
   DHT: kind({
-    open: (waypost, _, options) => openDht(waypost, options),
+    open: async (waypost, _, options) => openDht(waypost, options).ready,
     use: (dht) => dht.peers(),
   }),
   'private routes': kind({
-    open: (waypost, _, options) => openPrivateRoutes(waypost, { hop: false, ...options }),
+    open: async (waypost, _, options) =>
+      openPrivateRoutes(waypost, { hop: false, ...options }).ready,
     // Sending needs a network of hops. An argument error shows that the call has passed the handle.
     use: (routes) => routes.channel('tips').send('hello', { to: 'nobody' }).catch(unlessRangeError),
     conflicting: { shareAddress: true },
@@ -216,7 +219,10 @@ describe('handles on a room', () => {
 
   it('close only what was opened through them', async () => {
     const { first, second } = await meet()
-    const [closing, staying] = await Promise.all([openCompute(first), openCompute(second)])
+    const [closing, staying] = await Promise.all([
+      openCompute(first).ready,
+      openCompute(second).ready,
+    ])
     await first.close()
     expect([closing.state, staying.state]).toEqual(['closed', 'online'])
   })
@@ -225,8 +231,8 @@ describe('handles on a room', () => {
 describe('handles on an agreement', () => {
   it('each check the id that their caller expects', async () => {
     const room = await (await openClient(edge.url)).room(newRoom()).ready
-    const wrong = () => codeOf(openAgreement(room, { id: 'A'.repeat(43) }))
-    const [code, agreement] = await Promise.all([wrong(), openAgreement(room)])
+    const wrong = () => codeOf(openAgreement(room, { id: 'A'.repeat(43) }).ready)
+    const [code, agreement] = await Promise.all([wrong(), openAgreement(room).ready])
     expect([code, await wrong(), agreement.state]).toEqual(['unverified', 'unverified', 'online'])
   })
 
@@ -234,18 +240,18 @@ describe('handles on an agreement', () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [[ada, bob], members] = [rooms as [ReadyRoom, ReadyRoom], clients.map(({ id }) => id)]
     const [proposer] = await Promise.all([
-      openAgreement(ada, { members }),
-      openAgreement(bob, { members }),
+      openAgreement(ada, { members }).ready,
+      openAgreement(bob, { members }).ready,
     ])
     const asked: OpenProposal[] = []
     const dialog = await openAgreement(bob, {
       approve: (question) => new Promise(() => asked.push(question)),
-    })
+    }).ready
     const outcome = codeOf(proposer.propose('lunch', 'soup'))
     await expect.poll(() => asked.length).toBe(1)
     await dialog.close()
     expect(asked[0]?.signal.aborted).toBe(true)
-    await openAgreement(bob, { approve: () => false })
+    await openAgreement(bob, { approve: () => false }).ready
     expect(await outcome).toBe('rejected')
   })
 })

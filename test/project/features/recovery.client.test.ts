@@ -45,7 +45,7 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
   const to = (await openClient(edge.url)).id
   const calls = [
     openTopic(waypost, 'news', { timeoutMs }).ready,
-    openAgreement(waypost, { timeoutMs }),
+    openAgreement(waypost, { timeoutMs }).ready,
     waypost.channel('mail').send('hello', { to, timeoutMs }),
   ]
 
@@ -136,7 +136,7 @@ it.each(['websocket', 'http'])(
     const [url, directory, name] = process.argv.slice(1)
     const endpoint = new TokenEndpoint(200)
     const waypost = await connect(url, { token: endpoint.token, identity: 'bob', directory })
-    await openAgreement(await waypost.room('vote').ready)
+    await openAgreement(await waypost.room('vote').ready).ready
     await openTopic(waypost, 'news').ready
     const notes = await openPrivateDocument(waypost, 'notes').ready
     await notes.members.invite('read')

@@ -160,7 +160,7 @@ describe('the package', () => {
       `import { createClient } from 'waypost'
       import { openCompute } from 'waypost/experimental/compute'
       const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
-      await openCompute(createClient({ edge: '/edge' }).room('tasks'), { worker })`,
+      await openCompute(createClient({ edge: '/edge' }).room('tasks'), { worker }).ready`,
     )
 
     expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)

@@ -81,7 +81,7 @@ export async function work(folder: string) {
   await room.channel('chat').request('Are you there?', { to: room.peers[0]! })
   await room.channel('chat').send('Welcome, everyone')
 
-  const agreement = await openAgreement(room)
+  const agreement = await openAgreement(room).ready
   const { proof } = await agreement.propose('chair', 'ada')
 
   const [news, bobsNews] = [await openTopic(ada, 'news').ready, await openTopic(bob, 'news').ready]
@@ -95,7 +95,7 @@ export async function work(folder: string) {
   await notes.members.add({ userId: 'bob' }, 'write')
   await expect.poll(() => notes.saved).toBe('edge')
 
-  const dht = await openDht(ada)
+  const dht = await openDht(ada).ready
   const cid = await dht.put(new TextEncoder().encode('Minutes'))
   await dht.publish('minutes', cid)
 
@@ -141,11 +141,12 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   await expect.poll(() => String(notes.doc.getText('body'))).toBe('Agenda')
   expect(await (await attachments.download(phone, facts.budget)).text()).toBe('Budget')
 
-  const dht = await openDht(phone)
+  const dht = await openDht(phone).ready
   expect(String((await dht.resolve(facts.adaId, 'minutes')).value)).toBe(facts.cid)
   expect(new TextDecoder().decode(await dht.get(facts.cid))).toBe('Minutes')
 
   const agreement = await openAgreement(await phone.room('board').ready, { id: facts.agreementId })
+    .ready
   await expect.poll(() => agreement.get('chair')?.value).toBe('ada')
 
   expect(await verifyDecision(Uint8Array.from(facts.proof), facts.agreementId)).toMatchObject({

@@ -21,12 +21,12 @@ export async function exercise(edge) {
     written.doc.getText().insert(0, 'shared')
   })
 
-  const cid = await (await openDht(ada)).put(new TextEncoder().encode('stored'))
-  const content = new TextDecoder().decode(await (await openDht(bob)).get(cid))
+  const cid = await (await openDht(ada).ready).put(new TextEncoder().encode('stored'))
+  const content = new TextDecoder().decode(await (await openDht(bob).ready).get(cid))
 
   const worker = () => new Worker(new URL('./tasks.js', import.meta.url), { type: 'module' })
-  await openCompute(adasRoom, { worker })
-  const squares = await (await openCompute(bobsRoom)).map([2, 3], 'square', {
+  await openCompute(adasRoom, { worker }).ready
+  const squares = await (await openCompute(bobsRoom).ready).map([2, 3], 'square', {
     copies: 1,
     timeoutMs: 60_000,
   })

@@ -6,16 +6,17 @@ import {
   type FeatureHost,
   getApplicationRoom,
   getFeatureHost,
+  getOpenRoom,
   type Handle,
   type HandleEvents,
+  type HandleOptions,
   MachineRunner,
   type On,
   oncePer,
-  openHandle,
   type Resource,
   type Room,
   type RoomAccess,
-  whenReady,
+  shareResource,
   within,
 } from '../../../../client/host/index.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from './frames.ts'
@@ -29,11 +30,12 @@ export interface RollCallEvents extends HandleEvents {
 
 /** The roll calls of one room. */
 export interface RollCall extends Handle {
+  readonly ready: Promise<RollCall>
   /**
    * Asks all members, and resolves to those who do not answer.
    *
    * @example
-   * const rollCall = await openRollCall(room)
+   * const rollCall = openRollCall(room)
    * console.log(await rollCall.findAbsent())
    */
   findAbsent(options?: CallOptions): Promise<Endpoint[]>
@@ -44,38 +46,23 @@ export interface RollCall extends Handle {
  * Answers roll calls until the returned handle or the room closes.
  *
  * @example
- * const rollCall = await openRollCall(room)
+ * const rollCall = openRollCall(room)
  * rollCall.on('asked', (by) => console.log(`${by} is calling the roll`))
  */
-export async function openRollCall(room: Room, options: CallOptions = {}): Promise<RollCall> {
-  await whenReady(room, 'openRollCall', options)
-  const access = getApplicationRoom(room, 'openRollCall')
-  const host = getFeatureHost(access.waypost, 'roll-call')
-
-  return openHandle(host, {
+export function openRollCall(room: Room, options: HandleOptions = {}): RollCall {
+  const { waypost } = getOpenRoom(room, 'openRollCall')
+  const handle = shareResource<RollCallEvents, RoomCalls>(waypost, {
     title: `the roll call in '${room.name}'`,
-    key: room.name,
+    key: `roll-call ${room.name}`,
     parent: room,
     events: ['asked'],
-    limits: options,
-    create: async (resource: Resource<RollCallEvents>) => new RoomCalls(host, access, resource),
-    api: (calls, handle) => {
-      // Each caller may have its own `Room` object, whose closing must not affect the others.
-      const followState = () => {
-        if (room.state !== 'closed') {
-          calls.resource.setState(room.state)
-        }
-      }
-
-      handle.addCleanup(room.on('state', followState))
-      followState()
-
-      return {
-        findAbsent: (limits?: CallOptions) =>
-          handle.guard('findAbsent', limits, (guarded) => calls.findAbsent(guarded)),
-      }
-    },
+    start: (resource) => new RoomCalls(getApplicationRoom(room, 'openRollCall'), resource),
   })
+
+  const findAbsent = (limits?: CallOptions) =>
+    handle.call('findAbsent', limits, (calls, guarded) => calls.findAbsent(guarded))
+
+  return handle.expose({ findAbsent }, options)
 }
 
 /** Returns the rooms in which the feature is open, by name, and passes each its frames. */
@@ -96,13 +83,14 @@ const getOpenRooms = oncePer((host: FeatureHost) => {
 
 /** A room has one of these, however many handles are open. */
 class RoomCalls {
-  readonly resource: Resource<RollCallEvents>
+  readonly #resource: Resource<RollCallEvents>
   readonly #host: FeatureHost
   readonly #room: RoomAccess
   readonly #calls = new Set<MachineRunner<Input, Effect>>()
 
-  constructor(host: FeatureHost, room: RoomAccess, resource: Resource<RollCallEvents>) {
-    this.resource = resource
+  constructor(room: RoomAccess, resource: Resource<RollCallEvents>) {
+    const host = getFeatureHost(room.waypost, 'roll-call')
+    this.#resource = resource
     this.#host = host
     this.#room = room
 
@@ -116,7 +104,7 @@ class RoomCalls {
       this.#host.report.dropped('not-a-member')
     } else if (frame.kind === 'ask') {
       this.#send(sender, 'here')
-      this.resource.emit('asked', sender.id)
+      this.#resource.emit('asked', sender.id)
     } else {
       for (const call of this.#calls) {
         call.dispatch({ kind: 'answered', connectionId: sender.connectionId })
@@ -140,7 +128,7 @@ class RoomCalls {
     try {
       this.#calls.add(call)
       call.dispatch({ kind: 'wake' }) // A machine does nothing before its first input.
-      const limits = { ...options, closed: this.resource.closed }
+      const limits = { ...options, closed: this.#resource.closed }
       return await within('the roll call', limits, () => result.promise)
     } finally {
       this.#calls.delete(call)

@@ -44,8 +44,8 @@ it('the backup catalog lists an object of every backed-up store after its first 
 
   await hasMailbox(await openMailPeer(edge.url, { identity: 'bob', directory }))
   await (await openPrivateDocument(ada, 'notes').ready).attach(new Blob(['a photo']))
-  await (await openDht(ada)).put(Uint8Array.of(1))
-  await openAgreement(room, { members: [ada.id] })
+  await (await openDht(ada).ready).put(Uint8Array.of(1))
+  await openAgreement(room, { members: [ada.id] }).ready
   const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })
   await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
   await expect

@@ -133,8 +133,8 @@ it('traces a topic message and a task from one end to the other', async () => {
 
   const worker = () =>
     new Worker(new URL('../../../experimental/compute/tasks.ts', import.meta.url), { execArgv: [] })
-  await openCompute(other, { worker, workers: 1 })
-  const compute = await openCompute(room)
+  await openCompute(other, { worker, workers: 1 }).ready
+  const compute = await openCompute(room).ready
   await compute.map([3], 'echo', { copies: 1 })
   const task = await traceOf('run task')
   expect(task.parent).toMatchObject({ name: 'send task', traceId: task.child.traceId })
@@ -144,8 +144,8 @@ it('shows the time to a decision, and who took part', async () => {
   const network = 'consensus'
   const { ada, bob, room, other } = await pairIn(network)
   const members = [ada.id, bob.id]
-  const agreement = await openAgreement(room, { members })
-  await openAgreement(other, { members })
+  const agreement = await openAgreement(room, { members }).ready
+  await openAgreement(other, { members }).ready
   await agreement.propose('colour', 'red')
   await agreement.propose('size', 3)
 

@@ -290,7 +290,7 @@ describe('budgets', () => {
 
   it('of writes are separate, and the health check names the network that has run out', async () => {
     const write = async (user: ReadyWaypost) =>
-      codeOf((await openDht(user)).put(crypto.getRandomValues(new Uint8Array(10))))
+      codeOf((await openDht(user).ready).put(crypto.getRandomValues(new Uint8Array(10))))
 
     // This is one write for each user.
     await edge.deploy({ vars: { BUDGET_SCALE: '0.00125' } })
@@ -317,7 +317,7 @@ describe('budgets', () => {
     await edge.deploy({ vars })
     const url = edge.urlFrom('203.0.113.7')
     async function writeIn(network: string) {
-      const dht = await openDht(await openClient(url, { network }))
+      const dht = await openDht(await openClient(url, { network })).ready
       return codeOf(dht.put(crypto.getRandomValues(new Uint8Array(10))))
     }
 
