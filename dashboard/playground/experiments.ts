@@ -230,7 +230,7 @@ const PUBLISH_FILE: Experiment = {
     'The DHT (distributed hash table) keeps small public files in the shards of the edge. Anyone can fetch and verify one by its hash.',
   code: () => `import { openDht } from 'waypost/dht'
 
-const dht = await openDht(waypost).ready
+const dht = openDht(waypost)
 const hash = await dht.put(postcard)
 const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
 

@@ -5,7 +5,7 @@ import { openDht } from 'waypost/dht'
 export async function openAuthor(edge: string) {
   // A name belongs to an identity, so this browser keeps its own for the next visit.
   const waypost = await createClient({ edge, identity: 'author' }).ready
-  const dht = await openDht(waypost).ready
+  const dht = openDht(waypost)
 
   return {
     id: waypost.id,

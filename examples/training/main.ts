@@ -49,7 +49,7 @@ const waitIfPaused = sharePause(room)
 room.on('state', showStatus)
 room.on('change', () => showPeers(room, test))
 
-const compute = await room.ready.then(() => openCompute(room).ready).catch(fail)
+const compute = await openCompute(room).ready.catch(fail)
 compute.on('round', ({ number, peers }) => {
   $('#round').textContent = `Round ${number} · ${peers} ${peers === 1 ? 'peer' : 'peers'}`
 })

@@ -34,7 +34,7 @@ export async function trainTogether(
   examples: readonly Example[],
   betweenRounds: (round: number) => Promise<void>,
 ): Promise<void> {
-  const compute = await openCompute(await room.ready).ready
+  const compute = await openCompute(room).ready
   let round = 0
   compute.on('round', ({ number }) => {
     round = number

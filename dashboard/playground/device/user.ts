@@ -177,7 +177,7 @@ export class User {
 
   /** Resolves to the hash of the file. */
   async publish(content: string): Promise<string> {
-    const dht = await openDht(this.waypost).ready
+    const dht = openDht(this.waypost)
     const bytes = new TextEncoder().encode(content)
     const hash = await dht.put(bytes, { ttlMs: LIFETIME_MS }).finally(() => dht.close())
 
@@ -187,7 +187,7 @@ export class User {
 
   /** Fetches an SVG picture from the DHT, and resolves to its size in bytes. */
   async fetchPicture(hash: string): Promise<number> {
-    const dht = await openDht(this.waypost).ready
+    const dht = openDht(this.waypost)
     const bytes = await dht.get(hash).finally(() => dht.close())
 
     this.showPicture(hash, new TextDecoder().decode(bytes))

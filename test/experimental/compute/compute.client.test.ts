@@ -134,10 +134,16 @@ it('explains how to fix invalid arguments', async () => {
   const { all, rooms, clients } = await group(1)
   const [compute] = all
   const failures: [() => Promise<unknown>, string][] = [
-    [() => openCompute(clients[0] as never).ready, 'must be a room'],
-    [() => openCompute(rooms[0]!, { workers: 3 }).ready, 'is already open with'],
-    [() => openCompute(rooms[0]!, { clusters: 'on' as never }).ready, 'must be true or false'],
-    [() => openCompute(rooms[0]!, { worker: {} as never }).ready, 'worker must be a function'],
+    [async () => openCompute(clients[0] as never).ready, 'must be a room'],
+    [async () => openCompute(rooms[0]!, { workers: 3 }).ready, 'is already open with'],
+    [
+      async () => openCompute(rooms[0]!, { clusters: 'on' as never }).ready,
+      'must be true or false',
+    ],
+    [
+      async () => openCompute(rooms[0]!, { worker: {} as never }).ready,
+      'worker must be a function',
+    ],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
     [() => compute.average([1], { examples: 0 }), 'examples must be a whole number'],
     [() => compute.average([1], { waitMs: Infinity }), 'waitMs must be a number'],
