@@ -9,8 +9,8 @@ import { type Attachment, attachments } from '../../../client/attachments.ts'
 import { createDhtReader } from '../../../client/dht/reader.ts'
 import { openDht } from '../../../client/dht.ts'
 import {
-  type Agreement,
   openAgreement,
+  type ReadyAgreement,
   verifyDecision,
 } from '../../../client/experimental/agreement.ts'
 import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
@@ -58,7 +58,7 @@ let topic: Topic<string>
 let notes: SharedDocument
 let history: MailHistory
 let compute: Compute
-let agreement: Agreement
+let agreement: ReadyAgreement
 let dag: Dag
 let routes: PrivateRoutes
 

@@ -1,14 +1,19 @@
 // Tests agreements in Chromium, including a ban and decisions made while the edge is down.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import type { Agreement } from '../../../client/experimental/agreement/index.ts'
+import type { ReadyAgreement } from '../../../client/experimental/agreement/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { losesLock, TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 
 declare global {
-  var voter: { waypost: ReadyWaypost; room: ReadyRoom; agreement: Agreement; closedBy: string[] }
+  var voter: {
+    waypost: ReadyWaypost
+    room: ReadyRoom
+    agreement: ReadyAgreement
+    closedBy: string[]
+  }
 }
 
 let edge: LocalEdge

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getOpenAgreement } from '../../../client/experimental/agreement/access.ts'
-import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
+import { openAgreement, type ReadyAgreement } from '../../../client/experimental/agreement/index.ts'
 import { verifyVertex } from '../../../client/experimental/dag/index.ts'
 import { getFeatureHost } from '../../../client/host/index.ts'
 import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
@@ -115,7 +115,7 @@ it('lets two validators decide for members that only append and verify', async (
   const validators = members.slice(0, 2)
   const agreements = (await Promise.all(
     rooms.map((room) => openAgreement(room, { members, validators, approve: () => true }).ready),
-  )) as Four<Agreement>
+  )) as Four<ReadyAgreement>
   const [validator, , , member] = agreements
 
   expect([member.canVote, member.validators.toSorted()]).toEqual([false, validators.toSorted()])
@@ -155,7 +155,7 @@ it('shows a promoted member the open proposals, which went only to the validator
           approve: ({ key }) => (members[at] === undecided && key === 'colour' ? never : true),
         }).ready,
     ),
-  )) as Four<Agreement>
+  )) as Four<ReadyAgreement>
 
   const decision = agreement.propose('colour', 'red')
   await agreement.updateMembers(members, { validators: [proposer, promoted] })

@@ -1,6 +1,6 @@
 // A DAG of seat reservations, which the tests with real clients share.
 
-import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
+import { openAgreement, type ReadyAgreement } from '../../../client/experimental/agreement/index.ts'
 import type { Dag, DagOptions } from '../../../client/experimental/dag/api.ts'
 import { openDag } from '../../../client/experimental/dag/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
@@ -18,10 +18,14 @@ export async function agree(count: number, url: string) {
   const members = clients.map(({ id }) => id)
   const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members }).ready))
 
-  return { name, clients: clients as Four<ReadyWaypost>, agreements: agreements as Four<Agreement> }
+  return {
+    name,
+    clients: clients as Four<ReadyWaypost>,
+    agreements: agreements as Four<ReadyAgreement>,
+  }
 }
 
-export const openAll = (agreements: readonly Agreement[]) =>
+export const openAll = (agreements: readonly ReadyAgreement[]) =>
   Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS).ready)) as Promise<
     Four<Dag<string, string>>
   >

@@ -5,8 +5,8 @@
 
 import { requireDht } from '../../../client/dht/index.ts'
 import {
-  type Agreement,
   openAgreement,
+  type ReadyAgreement,
   verifyDecision,
 } from '../../../client/experimental/agreement/index.ts'
 import {
@@ -162,7 +162,7 @@ export class Workload {
   #sideRoom: ReadyRoom<Presence> | undefined
   #topic: Topic<Message> | undefined
   #document: SharedDocument | undefined
-  #agreement: Agreement | undefined
+  #agreement: ReadyAgreement | undefined
 
   constructor(
     waypost: ReadyWaypost,
@@ -608,7 +608,7 @@ export class Workload {
     )
   }
 
-  #vote(agreement: Agreement): Promise<boolean> {
+  #vote(agreement: ReadyAgreement): Promise<boolean> {
     return this.#call('vote', {}, async (key) => {
       const { proof } = await agreement.propose(key, key)
       return { decision: (await verifyDecision(proof, agreement.id)).number }
