@@ -20,7 +20,7 @@ import {
 } from '../core/base/handles.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { oncePer } from '../core/base/once-per.ts'
-import { getClientHandle } from '../runtime/client-handle.ts'
+import { getClientHandle } from '../runtime/client.ts'
 
 /** A wait that takes longer than this is unusual, so the handles show its reason. */
 const SILENT_WAIT_MS = 10_000

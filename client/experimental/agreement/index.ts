@@ -13,7 +13,7 @@ import {
   type FeatureHandle,
   getApplicationRoom,
   getFeatureHost,
-  getOpenRoom,
+  getAppRoom,
   type Handle,
   oncePer,
   openSuite,
@@ -72,7 +72,7 @@ export function openAgreement<Value = unknown>(
   checkAgreementOptions(untypedOptions)
 
   const room = isClient(target) ? undefined : target
-  const waypost = isClient(target) ? target : getOpenRoom(target, 'openAgreement').waypost
+  const waypost = isClient(target) ? target : getAppRoom(target, 'openAgreement').waypost
   const shared = shareAgreement(waypost, room)
   const callers = getCallers(shared.resource)
   callers.set(shared, untypedOptions)

@@ -12,7 +12,7 @@ import {
   type FeatureHandle,
   getApplicationRoom,
   getFeatureHost,
-  getOpenRoom,
+  getAppRoom,
   type Handle,
   type Resource,
   type Room,
@@ -54,7 +54,7 @@ export function openCompute<Presence extends object>(
   room: Room<Presence>,
   options: ComputeOptions = {},
 ): Compute {
-  const { waypost } = getOpenRoom(room, 'openCompute')
+  const { waypost } = getAppRoom(room, 'openCompute')
   const resolvedOptions = readOptions(options)
   const { worker, workers, clusters } = options
 

@@ -77,8 +77,10 @@ export class PrivateChannels {
       findEndpoint: (to) => this.#findEndpoint(to),
       // The only right that private routes need is `mail`, which was checked when they were opened.
       assertMaySend: () => {},
-      openStream: () => Promise.reject(new TypeError('private routes have no streams')),
-      dropped: (reason) => this.#context.host.report.dropped(reason),
+      client: {
+        openStream: () => Promise.reject(new TypeError('private routes have no streams')),
+        dropped: (reason) => this.#context.host.report.dropped(reason),
+      },
     })
 
     resource.closed.addEventListener('abort', () => this.#channels.close(resource.closed.reason))

@@ -6,7 +6,7 @@ import {
   type FeatureHost,
   getApplicationRoom,
   getFeatureHost,
-  getOpenRoom,
+  getAppRoom,
   type Handle,
   type HandleEvents,
   type HandleOptions,
@@ -50,7 +50,7 @@ export interface RollCall extends Handle {
  * rollCall.on('asked', (by) => console.log(`${by} is calling the roll`))
  */
 export function openRollCall(room: Room, options: HandleOptions = {}): RollCall {
-  const { waypost } = getOpenRoom(room, 'openRollCall')
+  const { waypost } = getAppRoom(room, 'openRollCall')
   const handle = shareResource<RollCallEvents, RoomCalls>(waypost, {
     title: `the roll call in '${room.name}'`,
     key: `roll-call ${room.name}`,
