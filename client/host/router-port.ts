@@ -83,7 +83,7 @@ function deliver(
   }
 }
 
-async function isBlockedInAnyTab({ parts, links }: Client, peer: PeerId): Promise<boolean> {
+export async function isBlockedInAnyTab({ parts, links }: Client, peer: PeerId): Promise<boolean> {
   // Only a persistent identity has other tabs. They record whom they block in the shared storage.
   const sharedStorage = parts.isPersistent ? parts.storage : undefined
   if (sharedStorage === undefined) {
