@@ -1,5 +1,5 @@
 // A room as the application sees it: its members, their presence, the host and the channels. It
-// exists from the first call of `waypost.room()` (open-room.ts), and joins once the client is ready.
+// exists from the first `waypost.room()` (open-room.ts), and joins once the client is ready.
 //
 // It finds the recipients of what the channels send, which room-transport.ts then carries. It lets
 // only the messages of visible members through, and emits `missed` when some are lost.

@@ -1,4 +1,4 @@
-// Implements `waypost.room()`. The first call for a name creates an `AppRoom`, and each call returns
+// Implements `waypost.room()`. The first call for a name creates an `AppRoom`. Each call returns
 // a handle of its own on that, the public `Room`. Closing the last one leaves the room.
 
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'

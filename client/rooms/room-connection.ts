@@ -301,7 +301,7 @@ export class RoomConnection {
   }
 
   /**
-   * A replaced connection may finish leaving on the socket that it has. Without one it leaves at once,
+   * A replaced connection may finish leaving on its socket. Without one it leaves at once,
    * because reconnecting would make the edge close the socket of its successor.
    */
   #leaveNowIfReplacedAndOffline(): void {
@@ -550,7 +550,7 @@ export class RoomConnection {
     if (this.state === 'online') {
       this.#setState('offline')
     } else {
-      // We had not entered yet, so the state stays the same. The `AppRoom` must still learn that the
+      // We had not entered yet, so the state stays the same. The room must still learn that the
       // members listed so far are out of reach.
       for (const member of this.members) {
         this.appRoom?.onEvent({ kind: 'reachChanged', member })

@@ -400,7 +400,7 @@ export class Client implements LinksListener {
 
   // ---- receiving --------------------------------------------------------------------------------
   //
-  // A link's message comes with a `Handling`, through which we `accept` or `reject` it, and `finish`
+  // Each message comes with a `Handling`, through which we `accept` or `reject` it, and `finish`
   // it once the sender may send more. It goes to a room, to our own channels, or to a feature.
 
   receive(
@@ -460,7 +460,7 @@ export class Client implements LinksListener {
   #routeToRoom(message: ReceivedMessage): void {
     const room = this.findRoom(message.room)
     if (room === undefined) {
-      // It is we who are not in this room, so the drop must not count as the sender's `not-a-member`.
+      // It is we who are not in the room, so this must not count as the sender's `not-a-member`.
       this.dropped('wrong-room')
       message.handling.reject('not-in-room')
     } else {

@@ -340,7 +340,7 @@ export const coreEntry: Rule = (sources) =>
       }),
     )
 
-/** The client's base, from its lowest layer to its highest. client/core/README.md describes them. */
+/** The client's base, from its lowest layer upwards. client/core/README.md describes them. */
 const CLIENT_LAYERS = [
   'core/api/',
   'core/api.ts',
