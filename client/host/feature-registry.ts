@@ -17,13 +17,7 @@ import type { FeatureStatus } from '../core/base/status-report.ts'
 import { rejectAndCount } from '../core/channels/messages.ts'
 import type { ClientParts } from '../core/client-parts.ts'
 import { EdgeClock } from '../core/edge/edge-clock.ts'
-import type {
-  ClientFeatures,
-  Extensions,
-  FeatureName,
-  ListingRoom,
-  SendListener,
-} from '../core/extensions.ts'
+import type { ClientFeatures, Extensions, ListingRoom, SendListener } from '../core/extensions.ts'
 import { featureSecret } from '../core/identity/feature-secret.ts'
 import type { Identity } from '../core/identity/identity.ts'
 import { memoryStorage } from '../core/identity/memory-storage.ts'
@@ -31,12 +25,11 @@ import { storageOfFeature } from '../core/identity/storage.ts'
 import type { Handling } from '../core/link/handling.ts'
 import { ALL_DENIED, type PeerLink } from '../core/link/peer-link.ts'
 import type { AppRoom } from '../rooms/app-room.ts'
-import { type Client, getClient, getClientHandle } from '../runtime/client.ts'
+import { type Client, getClient } from '../runtime/client.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost, FeatureIdentity } from './feature-host.ts'
 import { PeerDispatcher } from './feature-peers.ts'
 import { ensureMeter } from './link-measurements.ts'
-import { createRouterPort } from './router-port.ts'
 
 const featureNames = new WeakMap<FeatureHost, string>()
 
@@ -75,11 +68,6 @@ export function getExtensions(host: FeatureHost): Readonly<Extensions> {
  */
 export function watchSends(host: FeatureHost, listener: SendListener): () => void {
   return getRegistry(getClient(host.waypost)).watchSends(listener)
-}
-
-/** Returns true if the application has switched the feature on. */
-export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
-  return getClientHandle(host.waypost, feature).enabledFeatures.has(feature)
 }
 
 /** Returns the client's registry. The first call creates it, and sets `client.features`. */
@@ -218,8 +206,6 @@ class FeatureRegistry implements ClientFeatures {
     if (extensions.connector && parts.directDisabledReason === 'no-webrtc') {
       parts.directDisabledReason = undefined
     }
-
-    extensions.messageRouter?.install(createRouterPort(this.#client))
   }
 
   // ---- subscriptions of features ----------------------------------------------------------------

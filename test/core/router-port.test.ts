@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../client/core/base/endpoint.ts'
-import { createRouterPort } from '../../client/host/router-port.ts'
+import { isBlockedInAnyTab } from '../../client/host/router-port.ts'
 import type { Client } from '../../client/runtime/client.ts'
 
 it('does not call a peer unblocked if the list of blocked peers cannot be read', async () => {
@@ -10,5 +10,5 @@ it('does not call a peer unblocked if the list of blocked peers cannot be read',
   const storage = { get: () => Promise.reject(failure) }
   const client = { parts: { isPersistent: true, storage } } as unknown as Client
 
-  await expect(createRouterPort(client).isBlocked('eve' as PeerId)).rejects.toBe(failure)
+  await expect(isBlockedInAnyTab(client, 'eve' as PeerId)).rejects.toBe(failure)
 })

@@ -5,8 +5,8 @@
 
 import { requireDht } from '../../../client/dht/index.ts'
 import {
-  type Agreement,
   openAgreement,
+  type ReadyAgreement,
   verifyDecision,
 } from '../../../client/experimental/agreement/index.ts'
 import {
@@ -162,7 +162,7 @@ export class Workload {
   #sideRoom: ReadyRoom<Presence> | undefined
   #topic: Topic<Message> | undefined
   #document: SharedDocument | undefined
-  #agreement: Agreement | undefined
+  #agreement: ReadyAgreement | undefined
 
   constructor(
     waypost: ReadyWaypost,
@@ -601,14 +601,14 @@ export class Workload {
   async #openAgreement(members: readonly string[]): Promise<undefined> {
     this.#agreement = await openAgreement(await this.#waypost.room('vote', OPEN_LIMITS).ready, {
       members,
-    })
+    }).ready
     this.#agreement.on('state', this.#recordState('agreement'))
     this.#agreement.on('decision', ({ number, key }) =>
       this.#record({ type: 'decision', number, key: key as Key }),
     )
   }
 
-  #vote(agreement: Agreement): Promise<boolean> {
+  #vote(agreement: ReadyAgreement): Promise<boolean> {
     return this.#call('vote', {}, async (key) => {
       const { proof } = await agreement.propose(key, key)
       return { decision: (await verifyDecision(proof, agreement.id)).number }

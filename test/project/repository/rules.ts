@@ -306,7 +306,7 @@ function tierProblem(path: string, target: string): string | undefined {
 }
 
 const isClientBase = (path = '') => areaOf(path) === 'client' && locate(path).tier === 'base'
-const CORE_ENTRIES = ['client/host/index.ts', 'client/host/internals.ts']
+const CORE_ENTRY = 'client/host/index.ts'
 
 /**
  * The further files that two features import. Both create clients, and a server must be able to
@@ -321,9 +321,7 @@ const BESIDE_ENTRY: Readonly<Record<string, readonly string[]>> = {
   ],
 }
 
-/**
- * A client feature may import only two files from the core. They document what features may use.
- */
+/** A client feature may import only one file from the base, which lists what features may use. */
 export const coreEntry: Rule = (sources) =>
   sources
     .filter(({ path }) => areaOf(path) === 'client' && featureOf(path) !== undefined)
@@ -332,21 +330,17 @@ export const coreEntry: Rule = (sources) =>
         const target = targetOf(source, specifier) ?? ''
         const isGuarded = isClientBase(target) || target.startsWith(CLIENT_STARTUP)
         const isExempt = BESIDE_ENTRY[featureOf(source.path) ?? '']?.includes(target)
-        if (!isGuarded || isExempt || CORE_ENTRIES.includes(target)) {
+        if (!isGuarded || isExempt || target === CORE_ENTRY) {
           return []
         }
 
         return [
-          violation(
-            source.path,
-            line,
-            `features may import only ${CORE_ENTRIES.join(' and ')}, not ${target}`,
-          ),
+          violation(source.path, line, `features may import only ${CORE_ENTRY}, not ${target}`),
         ]
       }),
     )
 
-/** The client's base, from its lowest layer to its highest. client/core/README.md describes them. */
+/** The client's base, from its lowest layer upwards. client/core/README.md describes them. */
 const CLIENT_LAYERS = [
   'core/api/',
   'core/api.ts',
@@ -497,19 +491,32 @@ export const contract: Rule = (sources) => {
   return found
 }
 
+/** The parts of these classes call their owner, and so may import its type. */
+const OWNERS_OF_PARTS = [
+  'client/features/connections/paths/probes.ts',
+  'client/features/documents/replica.ts',
+  'client/features/node/connector.ts',
+  'client/features/users/users.ts',
+]
+
+/** Opening a document may load these on demand, and they open other documents in turn. */
+const RECURSIVE_OPENERS = [
+  'client/features/documents/list/background-sync.ts',
+  'client/features/documents/list/inheritance.ts',
+]
+
 /**
- * Forbids import cycles, including those through type-only and dynamic imports. Only inside one of
- * the client's features may those point back, so that a part can name the type of its owner.
+ * Forbids import cycles, including those through type-only and dynamic imports. The two lists above
+ * are the only exceptions.
  */
 export const cycles: Rule = (sources) => {
   const known = new Set(sources.map(({ path }) => path))
   const targets = new Map(
     sources.map((source) => {
-      const isFeature = areaOf(source.path) === 'client' && featureOf(source.path) !== undefined
-      const folder = isFeature ? `${locate(source.path).folder}/` : undefined
-      const all = importsOf(source).map(({ specifier, isStatic }) => {
-        const target = targetOf(source, specifier)
-        return !isStatic && folder !== undefined && target?.startsWith(folder) ? undefined : target
+      const all = importsOf(source).map(({ specifier, isStatic, isTypeOnly }) => {
+        const target = targetOf(source, specifier) ?? ''
+        const exceptions = isTypeOnly ? OWNERS_OF_PARTS : RECURSIVE_OPENERS
+        return !isStatic && exceptions.includes(target) ? undefined : target
       })
 
       return [
