@@ -65,7 +65,7 @@ async function intrude(waypost: ReadyWaypost, name: string): Promise<ReadyRoom> 
   const createConnection = client.createConnection.bind(client)
   client.createConnection = (_, options) => {
     const room = createConnection(name, options)
-    room.setPasswordTag(tag)
+    room.setPasswordTag(tag, () => (_data, handle) => handle())
     return room
   }
 

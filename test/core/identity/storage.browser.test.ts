@@ -10,8 +10,9 @@ import { PERSISTENCE_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
 declare global {
   var storages: Pick<
     typeof import('../../../client/core/identity/identity-manager.ts'),
-    'openPersistentIdentity' | 'identitiesIn'
+    'openPersistentIdentity'
   > &
+    typeof import('../../../client/core/identity/identities.ts') &
     typeof import('./storage-suite.ts')
   var opened: import('./storage-suite.ts').Opened
 }
