@@ -123,8 +123,15 @@ function groupOf(name: string, ids: readonly string[]) {
  * features that shares some code. So we make it one chunk.
  */
 function groupsFor(use: ClientBundleOptions['use']) {
+  // With pure-aead.ts in it, the ciphers that load later import this chunk. Bundlers would
+  // otherwise split off what they share with it, which costs a chat more files.
+  const xWing = groupOf('x-wing', [
+    join(root, 'protocol/core/crypto/hybrid-kem.ts'),
+    join(root, 'protocol/core/crypto/pure-aead.ts'),
+  ])
+
   if (use === 'page') {
-    return [groupOf('waypost', [PAGE_ENTRY])]
+    return [groupOf('waypost', [PAGE_ENTRY]), xWing]
   }
 
   const shared = SHARED_WITH_SERVER.map((path) => join(root, 'protocol/core', path))
@@ -135,12 +142,8 @@ function groupsFor(use: ClientBundleOptions['use']) {
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
     groupOf('verifying', sharedWithReader),
-    // With pure-aead.ts in it, the ciphers that load later import this chunk. Vite would otherwise
-    // split off what they share with it, which costs a chat 1.6 kB and two more files.
-    groupOf('core', [
-      join(root, 'client/startup/create-client.ts'),
-      join(root, 'protocol/core/crypto/pure-aead.ts'),
-    ]),
+    groupOf('core', [join(root, 'client/startup/create-client.ts')]),
+    xWing,
   ]
 }
 

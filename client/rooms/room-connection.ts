@@ -198,19 +198,22 @@ export class RoomConnection {
   async #start(): Promise<void> {
     const { password, credentials = NO_BYTES } = this.#options
     const { links, parts } = this.#client
+    const options = {
+      retryWhile: () => this.#leaving === undefined && this.machine.state !== 'ended',
+      shownOn: this.appRoom?.shared,
+    }
 
-    // The application's join carries our card, so that a small room's members can send to us at
-    // once. That of a persistent identity is too large, and follows over each link.
-    if (this.appRoom !== undefined && !parts.isPersistent) {
+    // The application's join carries our card, so that the members can send to us at once. It
+    // follows over each link if its code is still loading, or if it is that of a persistent
+    // identity, which is too large.
+    if (parts.suite.kem.load !== undefined) {
+      loadCode(() => links.ownKeys.card(), options).catch(parts.failures.reporter('making a card'))
+    } else if (this.appRoom !== undefined && !parts.isPersistent) {
       this.dispatch({ kind: 'setHello', hello: await links.ownKeys.cardFrame('both') })
     }
 
     // This sets the room's address, our proof of the password, and the filter.
     if (password !== undefined) {
-      const options = {
-        retryWhile: () => this.#leaving === undefined,
-        shownOn: this.appRoom?.shared,
-      }
       const code = await loadCode(() => import('./password-filter.ts'), options)
       this.#passwordFilter = await code.protectRoom(
         { password, connection: this },

@@ -8,6 +8,7 @@
 // Until then, a temporary failure starts them afresh.
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { ClientOptions, LoggedInWaypost, ReadyWaypost, Waypost } from '../core/api.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { loadCode, withDownloadTimeout } from '../core/base/lazy-code.ts'
@@ -126,11 +127,17 @@ async function loadForOptions({ edge, auth, identity, token, debug }: ClientOpti
   const [builtIns, createTokens] = await Promise.all([
     loadBuiltIns({ mayHaveUser, failsOver: Array.isArray(edge), debug }),
     token && loadTokenFactory(token),
-    openSuite().then((suite) => isPersistent && suite.preload?.()),
+    openSuite().then((suite) => (isPersistent ? suite.preload?.() : startLoadingKem(suite))),
     isPersistent && loadIdentities(),
   ])
 
   return { builtIns, createTokens }
+}
+
+/** A page opens its socket meanwhile, and its room reports a failure. Node just reads a file. */
+function startLoadingKem({ kem }: Suite): Promise<unknown> | undefined {
+  const loading = kem.load?.()
+  return isOnDevice() ? void loading?.catch(() => {}) : loading
 }
 
 async function loadTokenFactory(token: NonNullable<ClientOptions['token']>) {

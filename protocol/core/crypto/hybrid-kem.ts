@@ -8,6 +8,7 @@ import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
 import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
 import { concat } from '../base/formats/bytes.ts'
 import { fromBase64url, fromHex } from '../base/formats/encoding.ts'
+import { createProbes, type SuiteOptions } from './probes.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, checkSize, type Kem, SIZES, type Suite } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
@@ -16,11 +17,11 @@ const ML_KEM_PUBLIC_KEY_BYTES = 1184
 const ML_KEM_CIPHERTEXT_BYTES = 1088
 const X25519_BYTES = 32
 
-export const MLKEM = 'ML-KEM-768'
+const MLKEM = 'ML-KEM-768'
 
 // The ASCII string \.//^\ from the X-Wing specification
 const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c)
-export const ML_KEM_SEED_BYTES = 64
+const ML_KEM_SEED_BYTES = 64
 
 /** Derives the ML-KEM seed and the X25519 seed from an X-Wing seed. */
 function expandKemSeed(seed: Uint8Array): {
@@ -100,6 +101,17 @@ export function nativeMlKem(subtle: Subtle): MlKem {
       return { ciphertext: new Uint8Array(ciphertext), secret: new Uint8Array(sharedKey) }
     },
   }
+}
+
+/** Returns X-Wing with the platform's ML-KEM if it has one, and otherwise with noble's. */
+export async function chooseMixedKem(
+  subtle: Subtle,
+  { supports, random }: SuiteOptions,
+): Promise<Kem> {
+  const tryNative = () => nativeMlKem(subtle).keyPair(new Uint8Array(ML_KEM_SEED_BYTES))
+  const isNative = await createProbes(subtle, supports).hasNew(MLKEM, tryNative)
+
+  return mixedKem(subtle, isNative ? nativeMlKem(subtle) : pureMlKem(random), random)
 }
 
 /** Returns X-Wing, built from the given ML-KEM and the platform's X25519. */

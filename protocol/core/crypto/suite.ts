@@ -72,6 +72,8 @@ export interface KemKeyPair {
 
 /** X-Wing, the key encapsulation that combines ML-KEM-768 and X25519. */
 export interface Kem {
+  /** Set until its code has been downloaded. The methods wait for that, and reject if it fails. */
+  readonly load?: (() => Promise<unknown>) | undefined
   keyPair(seed: Uint8Array): Promise<KemKeyPair>
   /** Returns undefined if the public key is invalid, or its curve point is of small order. */
   encapsulate(publicKey: Uint8Array): Promise<Encapsulated | undefined>
@@ -130,10 +132,7 @@ export interface Suite {
   readonly ed25519: Ed25519
   readonly random: (length: number) => Uint8Array
   readonly status: Readonly<Record<Algorithm, Backend>>
-  /**
-   * Downloads ChaCha20-Poly1305 and ML-DSA ahead of their first use. It is undefined if the
-   * platform has both.
-   */
+  /** Downloads all that the platform lacks, ahead of its first use. */
   readonly preload?: (() => Promise<unknown>) | undefined
 }
 

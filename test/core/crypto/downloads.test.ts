@@ -25,20 +25,32 @@ async function openOfflineSuite() {
   return { suite, network }
 }
 
-it('downloads nothing for an ephemeral identity, X-Wing and AES-GCM', async () => {
+it('downloads nothing for an ephemeral identity and AES-GCM', async () => {
   const { suite, network } = await openOfflineSuite()
 
   const key = await suite.signatures.signingKey(random(32), 'ephemeral')
   const signature = await key.sign(CONTEXT, MESSAGE)
   expect(await suite.signatures.verify(key.publicKey, CONTEXT, MESSAGE, signature)).toBe(true)
 
-  const { publicKey } = await suite.kem.keyPair(random(32))
-  const encapsulated = await suite.kem.encapsulate(publicKey)
-  const cipher = await suite.gcm.key(encapsulated!.sharedSecret)
+  const cipher = await suite.gcm.key(random(32))
   const sealed = await cipher.seal(NONCE, CONTEXT, MESSAGE)
   expect(await cipher.open(NONCE, CONTEXT, sealed)).toEqual(MESSAGE)
 
   expect(network.downloads).toBe(0)
+})
+
+it('downloads X-Wing again after a failure, and keeps a seed that the caller erases', async () => {
+  const { suite, network } = await openOfflineSuite()
+  const seed = random(32)
+  const { publicKey } = await (await suiteOf('pure')).kem.keyPair(seed)
+  await expect(suite.kem.encapsulate(publicKey)).rejects.toBe(OFFLINE)
+
+  network.isOnline = true
+  const making = suite.kem.keyPair(seed)
+  seed.fill(0)
+
+  expect((await making).publicKey).toEqual(publicKey)
+  expect(suite.kem.load).toBeUndefined()
 })
 
 it('reports a failed download instead of an invalid signature, and tries again', async () => {

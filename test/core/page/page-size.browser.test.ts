@@ -9,12 +9,12 @@ import { ChatPage, hidePostQuantum } from '../../support/pages/chat-page.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 /**
- * The goal is 50 kB in all, without native post-quantum algorithms. These limits catch regressions,
- * so each is 3% above what we last measured.
+ * These limits catch regressions, so each is 3% above what we last measured. Only the total is that
+ * of a browser without native post-quantum algorithms.
  */
-const FIRST_BYTES_MAX = 83_000
-const TOTAL_BYTES_MAX = 92_800
-const TOPIC_BYTES_MAX = 113_300
+const FIRST_BYTES_MAX = 76_000
+const TOTAL_BYTES_MAX = 91_700
+const TOPIC_BYTES_MAX = 102_500
 
 /** Keeps the page from loading any script that its HTML does not name. */
 async function withholdLazyScripts(page: Page, withhold: (route: Route) => unknown = () => {}) {
@@ -47,6 +47,16 @@ it('the first message needs only the scripts that the page names', async () => {
   for (const { files, gzippedBytes } of pages.map((page) => chat.scriptsOf(page))) {
     expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX)
   }
+})
+
+it('a page without ML-KEM opens its socket while it downloads that', async () => {
+  const pages = await chat.openPair(browser, edge.url, async (page) => {
+    const socket = page.waitForEvent('websocket')
+    await page.addInitScript(hidePostQuantum)
+    await page.route(/\/hybrid-kem-/, (route) => socket.then(() => route.continue()))
+  })
+
+  expect(filesOf(pages[1])).toContain('hybrid-kem')
 })
 
 it('a login starts all of its downloads at once', async () => {
@@ -183,11 +193,10 @@ it('a file arrives although the receiver at first fails to load the code for it'
   expect(await sending).toBe(true)
 })
 
-it('a page without a bundler starts from one file, whose only lattice algorithm is ML-KEM', async () => {
+it('a page without a bundler starts from one file, which has no lattice algorithm', async () => {
   const files = await bundlePageClient()
   const entry = files.find(({ isEntry }) => isEntry)
 
   expect(entry?.imports).toEqual([])
-  expect(entry?.moduleIds.join()).toContain('ml-kem')
-  expect(entry?.moduleIds.join()).not.toMatch(/ml-dsa|noble-classical/)
+  expect(entry?.moduleIds.join()).not.toMatch(/ml-kem|ml-dsa|noble-classical/)
 })
