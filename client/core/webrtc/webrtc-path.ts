@@ -45,6 +45,11 @@ export class BrowserConnector implements Connector {
     closed?.addEventListener('abort', discard)
   }
 
+  gatherEarly(iceServers: RTCIceServer[]): void {
+    const spare = this.#spare
+    spare?.setConfiguration({ ...spare.getConfiguration(), iceServers, iceCandidatePoolSize: 1 })
+  }
+
   create(host: DirectPathHost, offer: string | undefined): DirectPath {
     return openPath(this.#takeSpare() ?? new RTCPeerConnection(), host, offer)
   }
@@ -105,6 +110,10 @@ function openPath(
     ])
 
     connection.setConfiguration({ ...connection.getConfiguration(), iceServers })
+    if (offer && connection.getConfiguration().iceCandidatePoolSize) {
+      return answerWithPool(connection, host)
+    }
+
     await connection.setLocalDescription()
     host.sendDescription(connection.localDescription?.sdp as string)
   }
@@ -134,6 +143,19 @@ function openPath(
 
     close: () => connection.close(),
   }
+}
+
+/**
+ * Chromium 156 discards the candidates that it has gathered early at a final answer, but uses them
+ * for a provisional one (2027-01). Firefox has neither such answers nor a pool of candidates.
+ */
+async function answerWithPool(connection: RTCPeerConnection, host: DirectPathHost): Promise<void> {
+  const sdp = (await connection.createAnswer()).sdp as string
+  host.sendDescription(sdp)
+
+  // If a browser refuses this, the final answer gathers as usual.
+  await connection.setLocalDescription({ type: 'pranswer', sdp }).catch(host.onFailure)
+  await connection.setLocalDescription({ type: 'answer', sdp })
 }
 
 /** Resolves to true if the candidates in use go through a TURN server at either end. */
