@@ -12,7 +12,8 @@ import type { MailState } from './keys/state.ts'
 import type { Mailboxes } from './mailboxes/mailboxes.ts'
 import type { DeviceLists } from './sending/device-lists.ts'
 import type { EnvelopeWriter } from './sending/envelope-writer.ts'
-import type { FromLeader, MailTabs, ToLeader } from './tabs/channel.ts'
+import type { MailTabs } from './tabs/channel.ts'
+import type { FromLeader, ToLeader } from './tabs/messages.ts'
 
 interface CommonContext {
   readonly host: FeatureHost
@@ -139,25 +140,4 @@ export class OrderedTasks {
   settled(): Promise<unknown> {
     return Promise.all([...this.#queues.values()].map((queue) => queue.settled()))
   }
-}
-
-// ---- naming devices -----------------------------------------------------------------------------
-
-/**
- * Identifies one device of a peer as `<peer>.<device>`, or as just `<peer>` if the peer has no
- * device id. A device id is random, and is formatted like a PeerId.
- */
-export type DeviceAddress = string
-
-/** For a peer without a device id, pass the peer's own id as `device`. */
-export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
-  return device === peer ? peer : `${peer}.${device}`
-}
-
-export function splitAddress(address: DeviceAddress): {
-  readonly peer: PeerId
-  readonly device: PeerId
-} {
-  const [peer, device = peer] = address.split('.') as [PeerId, PeerId?]
-  return { peer, device }
 }

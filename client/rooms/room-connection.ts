@@ -21,12 +21,13 @@ import {
   type RoomEventOf,
 } from '../../protocol/rooms/client/machine.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
+import { findParentOfNewcomer } from '../../protocol/rooms/key-tree.ts'
 import { joinSubprotocols } from '../../protocol/rooms/upgrade-headers.ts'
 import type { HandleState } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import { type FailureDisplay, loadCode } from '../core/base/lazy-code.ts'
 import { MachineRunner } from '../core/base/machine-runner.ts'
-import { EdgeSocket } from '../core/edge/edge-socket.ts'
+import { type CreateSocketQueue, EdgeSocket } from '../core/edge/edge-socket.ts'
 import { errorForEndReason } from '../core/edge/socket-error.ts'
 import type { Monitor } from '../core/extensions.ts'
 import type { PeerLink, Relay } from '../core/link/peer-link.ts'
@@ -144,7 +145,7 @@ export class RoomConnection {
       edges,
       path: roomPath(name),
       scope: name,
-      room: name,
+      getPass: (edge, signal) => edge.passForRoom(name, signal),
       dispatch: (input) => this.dispatch(input),
     })
 
@@ -184,7 +185,8 @@ export class RoomConnection {
   }
 
   /** Call this before `start`. The edge has a separate room for each tag. */
-  setPasswordTag(tag: string): void {
+  setPasswordTag(tag: string, createQueue: CreateSocketQueue): void {
+    this.#socket.createQueue = createQueue
     this.#socket.setPath(`${roomPath(this.name)}?tag=${tag}`)
   }
 
@@ -301,7 +303,7 @@ export class RoomConnection {
   }
 
   /**
-   * A replaced connection may finish leaving on the socket that it has. Without one it leaves at once,
+   * A replaced connection may finish leaving on its socket. Without one it leaves at once,
    * because reconnecting would make the edge close the socket of its successor.
    */
   #leaveNowIfReplacedAndOffline(): void {
@@ -533,6 +535,11 @@ export class RoomConnection {
           link.reportKeys()
         }
       }
+    } else if (isHelloSent) {
+      // In a large room, only our parent in the key tree has been shown our card.
+      const parent = findParentOfNewcomer(this.members)
+      const link = parent && this.#client.links.findByEndpoint(parent)
+      link?.reportKeys()
     }
 
     this.#client.monitor?.roomEntered(this.name)
@@ -550,7 +557,7 @@ export class RoomConnection {
     if (this.state === 'online') {
       this.#setState('offline')
     } else {
-      // We had not entered yet, so the state stays the same. The `AppRoom` must still learn that the
+      // We had not entered yet, so the state stays the same. The room must still learn that the
       // members listed so far are out of reach.
       for (const member of this.members) {
         this.appRoom?.onEvent({ kind: 'reachChanged', member })

@@ -18,16 +18,16 @@ import {
 import { NO_ROOM } from '../core/channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from '../core/channels/owner.ts'
 import {
-  FEATURE_HINTS,
   type MessageRouter,
-  missingFeatureError,
+  mailRequiredError,
+  OPEN_MAIL_HINT,
   ROUTER_OPTIONS,
 } from '../core/extensions.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
 import type { ChannelServices } from '../rooms/client-services.ts'
 import type { RoomConnection } from '../rooms/room-connection.ts'
 
-const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`
+const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${OPEN_MAIL_HINT}`
 
 /** What sending needs from the client (client.ts). */
 interface SendingClient extends ChannelServices {
@@ -65,7 +65,7 @@ export class ClientSender implements ChannelOwner {
     const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
     const hasMail = this.client.enabledFeatures.has('mail')
     if (mailOption !== undefined && !hasMail) {
-      throw missingFeatureError(`send: ${mailOption}`, 'mail')
+      throw mailRequiredError(`send: ${mailOption}`)
     }
 
     if (options.reliable === false) {

@@ -39,17 +39,23 @@ export type EdgeSocketEffect =
   | SocketEffect
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
 
+/**
+ * Lets the owner delay the events of one socket. It must handle them all in their order, or else
+ * give the socket up. `data` is a message, or the reason of the close event.
+ */
+export type SocketQueue = (data: Uint8Array | string, handle: () => void) => void
+export type CreateSocketQueue = (giveUp: (cause: unknown) => void) => SocketQueue
+
+const NO_QUEUE: SocketQueue = (_data, handle) => handle()
+
 interface EdgeSocketOptions {
   readonly edges: Edges
   /** Relative to the edge's URL. */
   readonly path: string
   /** The room, topic or document that the token must cover, if any. */
   readonly scope: string | undefined
-  /**
-   * Set if the socket joins a room or a topic. These routes can issue a pass themselves, which
-   * saves a new client an HTTP request. For any other route, we must have a pass before we connect.
-   */
-  readonly room: string | undefined
+  /** Resolves to a pass, or to whatever else the route accepts in its place. */
+  readonly getPass: (edge: Edge, signal: AbortSignal) => Promise<string>
   /** Pins the socket to this edge. By default, each attempt goes to the edge in use. */
   readonly edge?: Edge | undefined
   /** The route's own credentials, which each renewal of the socket's lease must present again. */
@@ -71,6 +77,8 @@ type Phase =
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. Only this class changes it. */
   edge: Edge
+  /** Set this before the first attempt. */
+  createQueue: CreateSocketQueue | undefined
   #options: EdgeSocketOptions
   /**
    * Set if a feature, and not the application, has opened this socket. It is a name such as
@@ -86,7 +94,7 @@ export class EdgeSocket {
   #credentialsRequest: AbortController | undefined
   /** Cancels the pending renewal of the lease. */
   #leaseRenewal = new AbortController()
-  /** Why the last attempt failed before it had a socket. */
+  /** Why the last attempt failed before it had a socket, or why its queue gave up. */
   #attemptError: unknown
   /** Why the edge closed the last socket, if it gave a reason. */
   #closeError: unknown
@@ -141,7 +149,7 @@ export class EdgeSocket {
 
   /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
   async #obtainCredentials(): Promise<void> {
-    const { edges, edge = edges.current, scope, room, dispatch } = this.#options
+    const { edges, edge = edges.current, scope, getPass, dispatch } = this.#options
     this.edge = edge
     this.#phase = 'admitting'
 
@@ -161,13 +169,18 @@ export class EdgeSocket {
         throw earlierDenial
       }
 
-      const credentials = await edge.credentials({ room, signal }, scope, this)
+      // `refresh` returns the token with the separating dot already in front.
+      const [pass, dotAndToken = ''] = await Promise.all([
+        getPass(edge, signal),
+        edge.client.tokens?.refresh(scope, this),
+      ])
+
       if (!signal.aborted) {
         this.#credentialsRequest = undefined
         this.#attemptError = undefined
 
         // The machine calls the credentials a pass, even if they include a token.
-        dispatch({ kind: 'pass', pass: credentials, renewAtMs: edge.renewAtMs })
+        dispatch({ kind: 'pass', pass: pass + dotAndToken, renewAtMs: edge.renewAtMs })
       }
     } catch (error) {
       if (!signal.aborted) {
@@ -220,12 +233,11 @@ export class EdgeSocket {
   #listen(socket: WebSocket | TunnelSocket, socketId: number): void {
     const { dispatch } = this.#options
 
-    const onMessage = ({ data }: { readonly data: string | ArrayBuffer }) => {
+    const onMessage = (data: Uint8Array | string) => {
       this.#phase = 'answered'
 
       if (typeof data !== 'string') {
-        const bytes = new Uint8Array(data)
-        return dispatch({ kind: 'socketMessage', socket: socketId, bytes })
+        return dispatch({ kind: 'socketMessage', socket: socketId, bytes: data })
       }
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
@@ -235,9 +247,23 @@ export class EdgeSocket {
       }
     }
 
+    const giveUp = (cause: unknown) => {
+      if (this.#socket === socket) {
+        const problem = `could not handle the edge's messages: ${cause}`
+        this.#attemptError = new WaypostError('edge-unreachable', problem, { cause })
+        this.#close(CLOSE_RECONNECTING)
+        this.#onClosed(socketId, { code: CLOSE_RECONNECTING, reason: '' })
+      }
+    }
+    const enqueue = this.createQueue?.(giveUp) ?? NO_QUEUE
+
     socket.binaryType = 'arraybuffer'
-    socket.onmessage = onMessage
-    socket.onclose = (event: CloseEvent) => this.#onClosed(socketId, event)
+    socket.onclose = (event: CloseEvent) =>
+      enqueue(event.reason, () => this.#onClosed(socketId, event))
+    socket.onmessage = ({ data }: { readonly data: string | ArrayBuffer }) => {
+      const message = typeof data === 'string' ? data : new Uint8Array(data)
+      enqueue(message, () => onMessage(message))
+    }
   }
 
   #onClosed(socketId: number, { code, reason }: { code: number; reason: string }): void {

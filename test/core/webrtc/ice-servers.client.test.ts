@@ -6,8 +6,8 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } 
 import { Failures } from '../../../client/core/base/status-report.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import type { EdgeClient } from '../../../client/core/edge/edge-client.ts'
+import type { EdgeInfo } from '../../../client/core/edge/edge-info.ts'
 import type { Edges } from '../../../client/core/edge/edges.ts'
-import type { EdgeInfo } from '../../../client/core/edge/requests.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { IceServers } from '../../../client/core/webrtc/ice-servers.ts'
 import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
@@ -92,7 +92,7 @@ function servers({
     } as EdgeClient),
     {
       info: isKnown ? { ...info(turn), paths } : undefined,
-      pass: () => Promise.resolve('a-pass'),
+      findPass: () => Promise.resolve('a-pass'),
     },
   )
 
