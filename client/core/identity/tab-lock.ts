@@ -1,3 +1,8 @@
+// A lock for work that any tab may do, and that a tab which the browser has frozen must not block.
+//
+// The machine in protocol/core/identity/tab-lock.ts makes the decisions. This file connects it to
+// the storage's lock, to the other tabs or processes, and to the page's lifecycle events.
+
 import {
   type TabLockEffect,
   type TabLockInput,
