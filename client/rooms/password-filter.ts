@@ -19,12 +19,12 @@ import type {
   RoomClientMachine,
   RoomEvent,
 } from '../../protocol/rooms/client/machine.ts'
-import { ProofQueue } from '../../protocol/rooms/client/proof-queue.ts'
 import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { nowMs } from '../core/base/clock.ts'
 import { requireSubtle } from '../core/base/platform.ts'
 import type { CreateSocketQueue, SocketQueue } from '../core/edge/edge-socket.ts'
 import type { ClientServices } from './client-services.ts'
+import { ProofQueue } from './proof-queue.ts'
 
 /** What the filter needs from the room's connection (room-connection.ts). */
 export interface FilteredConnection {

@@ -25,7 +25,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/mail/crypto/layout.ts',
     'protocol/mail/frames.ts#tryDecodeHello',
     'protocol/mail/mailbox/machine.ts',
-    'protocol/rooms/client/proof-queue.ts',
+    'client/rooms/proof-queue.ts',
   ],
   'It reads fields of fixed length and then checks a MAC or a signature, which a fuzzer cannot forge.':
     [

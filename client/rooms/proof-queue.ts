@@ -10,10 +10,10 @@
 // 2. A message is handled only when each of its listings has a verdict.
 // 3. One message is checked at a time, and at most `WAITING_BYTES_MAX` wait.
 
-import { MIB } from '../../core/base/units.ts'
-import { trySplitFrames } from '../../core/wire/batch.ts'
-import { tryDecode } from '../../core/wire/client-frames.ts'
-import type { RosterMember } from '../../core/wire/frames.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
+import { trySplitFrames } from '../../protocol/core/wire/batch.ts'
+import { tryDecode } from '../../protocol/core/wire/client-frames.ts'
+import type { RosterMember } from '../../protocol/core/wire/frames.ts'
 
 /** Three times what an honest edge lets us leave unread. Above it, we reconnect. */
 export const WAITING_BYTES_MAX = 16 * MIB

@@ -2,10 +2,10 @@
 
 import { setImmediate as settle } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
-import { MIB } from '../../../protocol/core/base/units.ts'
-import { encode } from '../../../protocol/core/wire/frames.ts'
-import { ProofQueue, WAITING_BYTES_MAX } from '../../../protocol/rooms/client/proof-queue.ts'
-import { joins, member } from './fake-room.ts'
+import { ProofQueue, WAITING_BYTES_MAX } from '../../client/rooms/proof-queue.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
+import { joins, member } from './client/fake-room.ts'
 
 function createQueue() {
   const checks: PromiseWithResolvers<boolean>[] = []
