@@ -18,6 +18,8 @@ import { TOUR } from './demo/tour.ts'
 import { startTourServer } from './demo/tour-server.ts'
 import { root } from './paths.ts'
 
+const OTHER_NETWORK_LOADS_MS = 3_000
+
 const { minutes, folder } = parseArgs({
   options: {
     minutes: { type: 'string', default: '5' },
@@ -34,6 +36,11 @@ async function takePictures(page: Page, { url, adminToken }: Network): Promise<v
   await page.getByRole('button', { name: 'Mail reaches a peer' }).click()
   await page.locator('canvas.graph[data-settled="true"]').waitFor()
   await save('tour.png', await page.screenshot())
+
+  await page.getByRole('button', { name: 'A message takes an onion route' }).click()
+  await sleep(OTHER_NETWORK_LOADS_MS)
+  await page.locator('canvas.graph[data-settled="true"]').waitFor()
+  await save('onion-route.png', await page.screenshot())
 
   await page.goto(`${url}/#network`)
   await page.locator('canvas.graph[data-settled="true"]').waitFor()
