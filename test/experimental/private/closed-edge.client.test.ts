@@ -17,6 +17,7 @@ it('lists hops and opens mailboxes only for users with a token', async () => {
   const open = async (hop: 'entry' | 'delivery') =>
     openPrivateRoutes(await openClient(edge.url, { token }), { hop })
   const [entry] = await Promise.all([open('entry'), open('delivery')])
+  await expect.poll(entry.status, { timeout: 90_000 }).toMatchObject({ hops: 2 })
   expect(await entry.address({ timeoutMs: 90_000 })).toHaveLength(1_798)
   await expect.poll(entry.status, { timeout: 90_000 }).toMatchObject({ hops: 2, users: 1 })
   expect((await fetch(`${edge.url}/v1/private/hops`)).status).toBe(401)
