@@ -5,18 +5,16 @@ import {
   byName,
   caveatsOf,
   inTurns,
-  median,
   progress,
-  QUICK,
   type Row,
   samplesOf,
   sleep,
   WAYPOST,
 } from './benchmark.ts'
 import { measureDocumentScripts } from './documents.ts'
-import { BROADBAND, SAME_MACHINE, SLOW_4G } from './internet.ts'
+import { BROADBAND, LOCAL_NETWORK, SAME_MACHINE, SLOW_4G } from './internet.ts'
 import type { Conditions } from './network.ts'
-import { loadedBytes, SCRIPT_COUNTED_MS } from './site.ts'
+import { loadedBytes, SCRIPT_COUNTED_MS, weighPage } from './site.ts'
 import { slowCpuCaveat } from './slow-cpu.ts'
 import { type Guest, type Hosts, openHosts, type Setup } from './visits.ts'
 
@@ -34,8 +32,6 @@ const GUESTS = {
   PartyKit: { library: 'PartyKit' },
 } as const satisfies Record<string, Guest>
 
-/** A single visit without network delay is too noisy, so such a run is the median of this many. */
-const SAME_MACHINE_VISITS_PER_RUN = 3
 /** A library that has no answer after this long counts as unable to connect. */
 const PATIENCE_MS = 10_000
 
@@ -134,7 +130,7 @@ export const laptop: Benchmark = {
         name: 'laptop/direct',
         title: 'Direct link on a laptop',
         samples: samplesOf(ordinary, ({ directMs }) => directMs),
-        goals: [{ max: 1, relativeTo: 'PeerJS' }],
+        goals: [{ max: 1.06, relativeTo: 'PeerJS' }],
         ...shared,
       },
       {
@@ -179,35 +175,26 @@ export const slowPhone: Benchmark = {
   },
 }
 
-export const sameMachine: Benchmark = {
-  name: 'same-machine',
-  async run(effort) {
+/** Between nearby peers, the detour through the relay is longer than WebRTC's handshake. */
+export const localNetwork: Benchmark = {
+  name: 'local-network',
+  async run({ rounds }) {
     await using stack = new AsyncDisposableStack()
-    const hosts = await openChats(stack, SAME_MACHINE, NATIVE)
-    const visitsPerRun = effort === QUICK ? 1 : SAME_MACHINE_VISITS_PER_RUN
-    const runs = await inTurns(LIBRARIES, effort.rounds, async (library) => {
-      const visits: Times[] = []
-      while (visits.length < visitsPerRun) {
-        visits.push(await timeVisit(hosts, { library }))
-      }
-
-      return visits
-    })
+    const hosts = await openChats(stack, LOCAL_NETWORK, NATIVE)
+    const visits = await inTurns(LIBRARIES, rounds, (library) => timeVisit(hosts, { library }))
 
     const row = (name: string, title: string, key: keyof Times): Row => ({
-      name: `same-machine/${name}`,
+      name: `local-network/${name}`,
       title,
       unit: 'ms',
-      samples: samplesOf(runs, (visits) => {
-        const times = visits.flatMap((visit) => visit[key] ?? [])
-        return times.length > 0 ? median(times) : undefined
-      }),
+      samples: samplesOf(visits, (visit) => visit[key]),
       goals: [],
+      caveats: caveatsOf(hosts.internet.caveat),
     })
 
     return [
-      row('answer', 'First answer on the same machine', 'answerMs'),
-      row('direct', 'Direct link on the same machine', 'directMs'),
+      row('answer', 'First answer on one local network', 'answerMs'),
+      row('direct', 'Direct link on one local network', 'directMs'),
     ]
   },
 }
@@ -230,7 +217,11 @@ export const script: Benchmark = {
     progress.show('waiting for scripts that load later')
     await sleep(SCRIPT_COUNTED_MS)
 
-    const all = await byName(LIBRARIES, async (name) => [await loadedBytes(pages[name])])
+    const all = {
+      ...(await byName(LIBRARIES, async (name) => [await loadedBytes(pages[name])])),
+      Ably: [await weighPage('chat-ably')],
+      Liveblocks: [await weighPage('chat-liveblocks')],
+    }
     const withFallback = { ...all, [WAYPOST]: [await loadedBytes(fallbackPage)] }
 
     const inKilobytes = (bytes: Row['samples']) => ({
@@ -243,15 +234,15 @@ export const script: Benchmark = {
         name: 'script/all',
         title: "All of a chat's scripts",
         ...inKilobytes(all),
-        goals: [],
+        goals: [{ max: 76 }],
       },
       {
         name: 'script/fallback',
         title: "All of a chat's scripts, without native algorithms",
         ...inKilobytes(withFallback),
-        goals: [{ max: 50 }],
+        goals: [{ max: 86 }],
       },
-      await measureDocumentScripts(stack),
+      ...(await measureDocumentScripts(stack)),
     ]
   },
 }

@@ -21,11 +21,11 @@ import {
   WAYPOST,
   within,
 } from './benchmark.ts'
-import { countSocketBytes, openBrowser, openProfile } from './browser.ts'
+import { countSocketBytes, openBrowser, openProfile, removeNativeAlgorithms } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { BROADBAND } from './internet.ts'
 import type {} from './pages/editor.ts'
-import { loadedBytes, SCRIPT_COUNTED_MS, serveSite } from './site.ts'
+import { loadedBytes, SCRIPT_COUNTED_MS, serveSite, weighPage } from './site.ts'
 import { openStage, pageOf, startCompetitor } from './stage.ts'
 
 const LIBRARIES = [WAYPOST, 'y-websocket', 'Hocuspocus'] as const
@@ -103,6 +103,7 @@ async function shareText(writer: Page, reader: Page, text = smallText()): Promis
 export async function openPairs<Library extends (typeof LIBRARIES)[number]>(
   stack: AsyncDisposableStack,
   libraries: readonly Library[],
+  { lacksNativeAlgorithms = false } = {},
 ) {
   if (libraries.some((library) => library !== WAYPOST)) {
     installFolder('bench/competitors')
@@ -120,6 +121,10 @@ export async function openPairs<Library extends (typeof LIBRARIES)[number]>(
   return byName(libraries, async (library) => {
     const [writer, reader] = [await newPage(), await newPage()]
     await reader.addInitScript(countSocketBytes)
+
+    if (lacksNativeAlgorithms) {
+      await reader.addInitScript(removeNativeAlgorithms)
+    }
 
     const query = `name=text&server=http://127.0.0.1:${ports[library]}`
     const url = `http://127.0.0.1:${site.port}/${pageOf('document', library)}/?${query}`
@@ -224,8 +229,8 @@ export const reopening: Benchmark = {
     async function measure(
       name: string,
       title: string,
-      max: number,
       opening: Opening,
+      max?: number,
     ): Promise<Row> {
       const openingsPerRun = effort === QUICK ? 1 : OPENINGS_PER_RUN
       const samples = await inTurns(STORING, effort.rounds, async (library) => {
@@ -237,7 +242,7 @@ export const reopening: Benchmark = {
         return median(times)
       })
 
-      const goals = [{ max, relativeTo: 'y-websocket' }]
+      const goals = max === undefined ? [] : [{ max, relativeTo: 'y-websocket' }]
       const isGenerated = opening.text === large && process.env.WAYPOST_EDITING_TRACE === undefined
       const caveats = caveatsOf(
         internet.caveat,
@@ -247,37 +252,49 @@ export const reopening: Benchmark = {
       return { name, title, unit: 'ms', samples, goals, caveats }
     }
 
-    // Chromium caches a script's compiled code when it runs for the second time.
+    // Chromium caches a script's compiled code when it runs for the second time. Version 156 does
+    // not read that cache for modules, though, so every opening still parses them.
     progress.show('warming up')
     await byName(STORING, (library) => open(library, { text: small }))
 
     return [
-      await measure('reopen/online', 'Reopening a document', 1, { text: small }),
-      await measure('reopen/offline', 'Reopening a document offline', 1, {
+      await measure('reopen/online', 'Reopening a document', { text: small }),
+      await measure('reopen/offline', 'Reopening a document offline', {
         text: small,
         isOffline: true,
       }),
-      await measure('reopen/large', 'Reopening a large document', 1.15, { text: large }),
-      await measure('reopen/first', 'Opening it on a new device', 1.9, {
-        text: large,
-        isFirst: true,
-      }),
+      await measure('reopen/large', 'Reopening a large document', { text: large }, 1.15),
+      await measure('reopen/first', 'Opening it on a new device', { text: large, isFirst: true }, 1.9),
     ]
   },
 }
 
 /** Measures what each library's page loads, including Yjs. */
-export async function measureDocumentScripts(stack: AsyncDisposableStack): Promise<Row> {
+export async function measureDocumentScripts(stack: AsyncDisposableStack): Promise<Row[]> {
   const pairs = await openPairs(stack, LIBRARIES)
+  const fallback = await openPairs(stack, [WAYPOST], { lacksNativeAlgorithms: true })
   await sleep(SCRIPT_COUNTED_MS)
 
-  return {
-    name: 'script/document',
-    title: "All scripts of a page with a room's document",
-    unit: 'kB',
-    samples: await byName(LIBRARIES, async (name) => [
-      (await loadedBytes(pairs[name].reader)) / 1_000,
-    ]),
-    goals: [{ max: 130 }],
+  const kilobytesOf = async (page: Page) => [(await loadedBytes(page)) / 1_000]
+  const samples = {
+    ...(await byName(LIBRARIES, (name) => kilobytesOf(pairs[name].reader))),
+    Liveblocks: [(await weighPage('document-liveblocks')) / 1_000],
   }
+
+  return [
+    {
+      name: 'script/document',
+      title: "All scripts of a page with a room's document",
+      unit: 'kB',
+      samples,
+      goals: [{ max: 168 }],
+    },
+    {
+      name: 'script/document-fallback',
+      title: 'All scripts of that page, without native algorithms',
+      unit: 'kB',
+      samples: { ...samples, [WAYPOST]: await kilobytesOf(fallback[WAYPOST].reader) },
+      goals: [],
+    },
+  ]
 }

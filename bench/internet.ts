@@ -40,6 +40,7 @@ export const BROADBAND: Conditions = {
   downBytesPerSecond: 50_000_000 / 8,
   upBytesPerSecond: 10_000_000 / 8,
 }
+export const LOCAL_NETWORK: Conditions = { ...BROADBAND, sharesNat: true }
 /** Lighthouse's "Slow 4G". */
 export const SLOW_4G: Conditions = {
   roundTripMs: 150,
@@ -71,6 +72,12 @@ export async function openInternet(
   }
 
   const obstacle = await obstacleToEmulation()
+  if (obstacle === undefined && guest.sharesNat) {
+    const internet = await emulate(stack, { guest })
+    await natlab('client', 'host', 'guest')
+    return internet
+  }
+
   if (obstacle === undefined) {
     const others = Array.from({ length: guestCount - 1 }, (_, i) => [`guest${i + 1}`, guest])
     return emulate(stack, { ...conditions, ...Object.fromEntries(others) })

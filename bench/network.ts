@@ -12,6 +12,8 @@ export interface Conditions {
   readonly lossPercent?: number
   /** True if the peers use the loopback interface, and so have no NATs between them. */
   readonly isLoopback?: boolean
+  /** True if the host is behind the guest's NAT, so that only the servers are distant. */
+  readonly sharesNat?: boolean
 }
 
 /**

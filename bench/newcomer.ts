@@ -62,7 +62,7 @@ export const newcomer: Benchmark = {
         title: 'A newcomer sees everyone in a room of 100',
         unit: 'ms',
         samples: await inTurns(LIBRARIES, rounds, visit),
-        goals: [{ max: 2, relativeTo: 'PartyKit' }],
+        goals: [{ max: 1.9, relativeTo: 'PartyKit' }],
         caveats: caveatsOf(internet.caveat),
       },
     ]

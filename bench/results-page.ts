@@ -52,14 +52,11 @@ function competitorsOf({ samples }: Row): string[] {
 }
 
 /**
- * Compares each row that has a goal with its first competitor. The edge's CPU time is left out,
- * because its baseline is not another library. So is the first script, which would look like a win
- * although it cannot chat by itself.
+ * Compares each row with its first competitor. The edge's CPU time is left out, because its
+ * baseline is not another library.
  */
 function barsOf(rows: readonly Row[]): Bar[] {
-  const charted = rows.filter(({ name, goals }) => {
-    return goals.length > 0 && !name.startsWith('startup/')
-  })
+  const charted = rows.filter(({ name }) => !name.startsWith('startup/'))
   return charted.map((row) => {
     const competitor = competitorsOf(row)[0]!
     const isSimplified = Boolean(row.caveats?.length)

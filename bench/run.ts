@@ -5,7 +5,7 @@ import { parseArgs } from 'node:util'
 import { attachment } from './attachments.ts'
 import { type Benchmark, FULL, progress, QUICK, type Row } from './benchmark.ts'
 import { broadcastIdle, broadcastLoad } from './broadcast.ts'
-import { laptop, sameMachine, script, slowPhone } from './chat.ts'
+import { laptop, localNetwork, script, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
 import { dhtEdge, dhtVisit } from './dht.ts'
@@ -32,6 +32,7 @@ import { slowUplink } from './uplink.ts'
 const HEADLINE: readonly Benchmark[] = [
   laptop,
   slowPhone,
+  localNetwork,
   script,
   reopening,
   nearbyFile,
@@ -43,7 +44,6 @@ const HEADLINE: readonly Benchmark[] = [
 
 const ALL: readonly Benchmark[] = [
   ...HEADLINE,
-  sameMachine,
   typing,
   distantFile,
   lossyFile,

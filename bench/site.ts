@@ -96,6 +96,12 @@ export function gzipBytesOf(path: string): number {
   return files.get(path)?.gzipBytes ?? 0
 }
 
+/** Returns the gzipped bytes that a page needs before it runs, for pages that cannot run here. */
+export async function weighPage(page: string): Promise<number> {
+  await buildPages([page])
+  return entries.get(page)!.reduce((sum, path) => sum + gzipBytesOf(path), 0)
+}
+
 /** What the responses of HTTP/1.1 and HTTP/2 have in common. */
 interface Response {
   writeHead(status: number, headers: OutgoingHttpHeaders): { end(body: Buffer): unknown }
