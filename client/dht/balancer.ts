@@ -13,7 +13,7 @@ import {
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
 import {
-  type ApplicationRoom,
+  type RoomHandleAccess,
   checkDuration,
   checkOptions,
   type FeatureHost,
@@ -42,7 +42,7 @@ interface BalancerSetup {
   readonly host: FeatureHost
   readonly dht: DhtCalls
   /** The room's members and the state of their connections. */
-  readonly roomAccess: ApplicationRoom
+  readonly roomAccess: RoomHandleAccess
   readonly capability: string
   readonly strategy: BalancerStrategy
   /** Aborted when the balancer closes. */

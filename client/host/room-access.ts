@@ -56,7 +56,7 @@ export interface RoomAccess {
 type EmitCallback = (peer: RoomPeer<Fields>) => void
 
 /** Access through the `Room` object that the application has passed to a feature. */
-export interface ApplicationRoom extends RoomAccess {
+export interface RoomHandleAccess extends RoomAccess {
   /** Aborted when that object closes. Its reason is the `closed` error for the feature's calls. */
   readonly signal: AbortSignal
 }
@@ -66,14 +66,14 @@ export interface ApplicationRoom extends RoomAccess {
  * the error message names the function `caller`. Await `whenReady(room, caller)` first.
  *
  * @example
- * const access = getApplicationRoom(room, 'openPoll')
+ * const access = getRoomAccess(room, 'openPoll')
  * const { peers } = getFeatureHost(access.waypost, 'poll')
  * const ask = () => access.members.map((to) => peers.send(to, question, { waitsForKeys: true }))
  */
-export function getApplicationRoom(
+export function getRoomAccess(
   room: Pick<Room, 'name' | 'state' | 'signal'>,
   caller: string,
-): ApplicationRoom {
+): RoomHandleAccess {
   const appRoom = getAppRoom(room, caller)
   const client = getClient(appRoom.waypost)
   const joined = room.state !== 'closed' && appRoom.isJoined ? appRoom : undefined

@@ -11,7 +11,7 @@ import {
   checkOptions,
   delayClose,
   type FeatureHandle,
-  getApplicationRoom,
+  getRoomAccess,
   getAppRoom,
   getFeatureHost,
   type Handle,
@@ -128,7 +128,7 @@ function shareAgreement(
     start: async (resource) => {
       const host = getFeatureHost(waypost, 'agreement')
       const scope = room
-        ? await createRoomScope(host, getApplicationRoom(room, 'openAgreement'))
+        ? await createRoomScope(host, getRoomAccess(room, 'openAgreement'))
         : joinNetworkScope(host, resource.closed)
 
       return SharedAgreement.start(host, scope, getCallers(resource), resource)

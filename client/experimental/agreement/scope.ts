@@ -10,7 +10,7 @@ import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { configure } from '../../features/connections/index.ts'
 import {
-  type ApplicationRoom,
+  type RoomHandleAccess,
   type Endpoint,
   type FeatureHost,
   getEdges,
@@ -35,7 +35,7 @@ export interface Scope {
   applyDecision(decision: Decision, ledger: Ledger): void
 }
 
-export async function createRoomScope(host: FeatureHost, room: ApplicationRoom): Promise<Scope> {
+export async function createRoomScope(host: FeatureHost, room: RoomHandleAccess): Promise<Scope> {
   const { name, password } = room
 
   return {

@@ -7,10 +7,10 @@
 import { WORKERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { yieldToReliableMessages } from '../../features/connections/index.ts'
 import {
-  type ApplicationRoom,
+  type RoomHandleAccess,
   checkOptions,
   type FeatureHandle,
-  getApplicationRoom,
+  getRoomAccess,
   getAppRoom,
   getFeatureHost,
   type Handle,
@@ -66,7 +66,7 @@ export function openCompute<Presence extends object>(
     settings: { worker, workers, clusters },
     parent: room,
     start: (resource) =>
-      createInstance(getApplicationRoom(room, 'openCompute'), resource, resolvedOptions),
+      createInstance(getRoomAccess(room, 'openCompute'), resource, resolvedOptions),
     attach: ({ peers }, { signal }) => {
       for (const event of ['join', 'leave', 'state'] as const) {
         room.on(event, () => peers.syncWithRoom(), { signal })
@@ -92,7 +92,7 @@ interface Instance {
 }
 
 function createInstance(
-  room: ApplicationRoom,
+  room: RoomHandleAccess,
   resource: Resource<ComputeEvents>,
   { startWorker, workersMax, isClustering }: ResolvedOptions,
 ): Instance {

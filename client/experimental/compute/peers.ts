@@ -19,7 +19,7 @@ import {
 } from '../../../protocol/experimental/compute/limits.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import {
-  type ApplicationRoom,
+  type RoomHandleAccess,
   type Endpoint,
   type FeatureHost,
   getLinks,
@@ -56,7 +56,7 @@ export class Peers {
   /** The number of workers that we offer. */
   readonly workers: number
   readonly #host: FeatureHost
-  readonly #room: ApplicationRoom
+  readonly #room: RoomHandleAccess
   readonly #peers = new Map<string, Peer>()
   /** The members that we have greeted, whether or not they have answered. */
   readonly #greeted = new Set<string>()
@@ -68,7 +68,7 @@ export class Peers {
   #list: readonly ComputePeer[] = []
   #progressAtMs = 0
 
-  constructor(host: FeatureHost, room: ApplicationRoom, workers: number) {
+  constructor(host: FeatureHost, room: RoomHandleAccess, workers: number) {
     this.self = host.self.connectionId
     this.roomName = room.name
     this.workers = workers

@@ -8,7 +8,7 @@ import {
   checkOptions,
   distinctRecipients,
   enableFeature,
-  getApplicationRoom,
+  getRoomAccess,
   getAppRoom,
   getFeatureHost,
   getOpenHandle,
@@ -111,7 +111,7 @@ function share(
 
   handle.follow(stopped.signal, ({ isReady }) => {
     if (isReady && stopSharing === undefined) {
-      const access = getApplicationRoom(room, 'share')
+      const access = getRoomAccess(room, 'share')
       stopSharing = getCalls(access.waypost).share({ room: access, stream, to, metadata })
     }
   })

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
-import { getApplicationRoom } from '../../../client/host/room-access.ts'
+import { getRoomAccess } from '../../../client/host/room-access.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
@@ -55,11 +55,11 @@ describe('a feature', () => {
       alice.room(name, options).ready,
       bob.room(name, options).ready,
     ])
-    const laterAccess = getApplicationRoom(later, 'test')
+    const laterAccess = getRoomAccess(later, 'test')
     await expect.poll(() => laterAccess.members).toHaveLength(1)
     const member = laterAccess.members[0] as Endpoint
 
-    const closedAccess = getApplicationRoom(closed, 'test')
+    const closedAccess = getRoomAccess(closed, 'test')
     expect([laterAccess.password, closedAccess.password]).toEqual([options.password, undefined])
     expect([laterAccess.isCutOff(member), closedAccess.isCutOff(member)]).toEqual([false, true])
   })

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
-import { getApplicationRoom } from '../../../client/host/room-access.ts'
+import { getRoomAccess } from '../../../client/host/room-access.ts'
 import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -53,7 +53,7 @@ it('shares one agreement among all peers that know the password, and hides a ban
   const [founded, opened] = [await openAgreement(ada).ready, await openAgreement(bob).ready]
   expect(opened.id).toBe(founded.id)
   await expect.poll(() => bob.peers.length).toBe(2)
-  await founded.propose(`ban/${getApplicationRoom(troll, 'test').waypost.id}`, true)
+  await founded.propose(`ban/${getRoomAccess(troll, 'test').waypost.id}`, true)
   await expect.poll(() => [ada.peers.length, bob.peers.length]).toEqual([1, 1])
 })
 

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getOpenAgreement } from '../../../client/experimental/agreement/access.ts'
-import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
+import { type Agreement, openAgreement, type ReadyAgreement } from '../../../client/experimental/agreement/index.ts'
 import { RunningMember } from '../../../client/experimental/agreement/member.ts'
 import { openDag, openNetworkState } from '../../../client/experimental/dag/index.ts'
 import { getFeatureHost } from '../../../client/host/index.ts'
@@ -119,7 +119,7 @@ it('lets both devices of a user append on a closed edge', async () => {
   ]
 
   const rooms = await Promise.all(clients.map((client) => client.room(name).ready))
-  const agreements: Agreement[] = []
+  const agreements: ReadyAgreement[] = []
 
   for (const room of rooms) {
     agreements.push(

@@ -4,7 +4,7 @@ import {
   type CallOptions,
   type Endpoint,
   type FeatureHost,
-  getApplicationRoom,
+  getRoomAccess,
   getAppRoom,
   getFeatureHost,
   type Handle,
@@ -56,7 +56,7 @@ export function openRollCall(room: Room, options: HandleOptions = {}): RollCall 
     key: `roll-call ${room.name}`,
     parent: room,
     events: ['asked'],
-    start: (resource) => new RoomCalls(getApplicationRoom(room, 'openRollCall'), resource),
+    start: (resource) => new RoomCalls(getRoomAccess(room, 'openRollCall'), resource),
   })
 
   const findAbsent = (limits?: CallOptions) =>
