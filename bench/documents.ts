@@ -264,7 +264,12 @@ export const reopening: Benchmark = {
         isOffline: true,
       }),
       await measure('reopen/large', 'Reopening a large document', { text: large }, 1.15),
-      await measure('reopen/first', 'Opening it on a new device', { text: large, isFirst: true }, 1.9),
+      await measure(
+        'reopen/first',
+        'Opening it on a new device',
+        { text: large, isFirst: true },
+        1.9,
+      ),
     ]
   },
 }

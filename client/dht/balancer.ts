@@ -13,12 +13,12 @@ import {
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
 import {
-  type RoomHandleAccess,
   checkDuration,
   checkOptions,
   type FeatureHost,
   nowMs,
   type Room,
+  type RoomHandleAccess,
   TIMER_MAX_MS,
   within,
 } from '../host/index.ts'

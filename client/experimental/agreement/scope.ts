@@ -10,11 +10,11 @@ import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { configure } from '../../features/connections/index.ts'
 import {
-  type RoomHandleAccess,
   type Endpoint,
   type FeatureHost,
   getEdges,
   meet,
+  type RoomHandleAccess,
   requireSubtle,
 } from '../../host/index.ts'
 import type { Decision } from './api.ts'

@@ -7,15 +7,15 @@
 import { WORKERS_MAX } from '../../../protocol/experimental/compute/limits.ts'
 import { yieldToReliableMessages } from '../../features/connections/index.ts'
 import {
-  type RoomHandleAccess,
   checkOptions,
   type FeatureHandle,
-  getRoomAccess,
   getAppRoom,
   getFeatureHost,
+  getRoomAccess,
   type Handle,
   type Resource,
   type Room,
+  type RoomHandleAccess,
   shareResource,
 } from '../../host/index.ts'
 import type { Compute, ComputeEvents, ComputeOptions, NodeWorker } from './api.ts'

@@ -19,11 +19,11 @@ import {
 } from '../../../protocol/experimental/compute/limits.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import {
-  type RoomHandleAccess,
   type Endpoint,
   type FeatureHost,
   getLinks,
   nowMs,
+  type RoomHandleAccess,
   toContact,
   type WaypostStream,
 } from '../../host/index.ts'

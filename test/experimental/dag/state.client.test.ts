@@ -7,7 +7,11 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getOpenAgreement } from '../../../client/experimental/agreement/access.ts'
-import { type Agreement, openAgreement, type ReadyAgreement } from '../../../client/experimental/agreement/index.ts'
+import {
+  type Agreement,
+  openAgreement,
+  type ReadyAgreement,
+} from '../../../client/experimental/agreement/index.ts'
 import { RunningMember } from '../../../client/experimental/agreement/member.ts'
 import { openDag, openNetworkState } from '../../../client/experimental/dag/index.ts'
 import { getFeatureHost } from '../../../client/host/index.ts'
