@@ -5,7 +5,7 @@ import type { Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { type ReplaceOptions, type ReplaceResult, runReplacement } from './features/users/api.ts'
 import type { DocumentMover } from './features/users/index.ts'
-import { getClientHandle } from './runtime/client.ts'
+import { getClientEarly } from './runtime/client.ts'
 
 export {
   acceptKey,
@@ -44,7 +44,7 @@ export async function replaceIdentity(
   waypost: Waypost,
   options: ReplaceOptions = {},
 ): Promise<ReplaceResult> {
-  const { shared } = getClientHandle(waypost, 'replaceIdentity')
+  const { shared } = getClientEarly(waypost, 'replaceIdentity')
   return shared.closeOnPurpose(runReplacement(waypost, options, loadMover))
 }
 

@@ -75,11 +75,17 @@ export class SharedDht {
     ) => handle.call(method, options, (shared, guarded) => shared.#call(method, guarded, action))
 
     return {
-      put: (bytes, options) => call('put', options, (dht, limited) => dht.put(bytes, limited)),
+      // Every call waits at least for the edge's clock, while the caller may reuse its array.
+      async put(content, options) {
+        const bytes = copyContent(content)
+        return call('put', options, (dht, limited) => dht.put(bytes, limited))
+      },
       get: (cid, options) => call('get', options, (dht, limited) => dht.get(cid, limited)),
       forget: (cid) => call('forget', {}, (dht) => dht.forget(cid)),
-      publish: (name, value, options) =>
-        call('publish', options, (dht, limited) => dht.publish(name, value, limited)),
+      publish(name, value, options) {
+        const copy = value instanceof Uint8Array ? new Uint8Array(value) : value
+        return call('publish', options, (dht, limited) => dht.publish(name, copy, limited))
+      },
       resolve: (peer, name, options) =>
         call('resolve', options, (dht, limited) => dht.resolve(peer, name, limited)),
       provide: (cids, options) =>
@@ -173,6 +179,20 @@ export class SharedDht {
     host.signal.throwIfAborted()
     this.#mesh = openMesh(host.waypost)
   }
+}
+
+function copyContent(content: unknown): Uint8Array {
+  if (content instanceof ArrayBuffer) {
+    return new Uint8Array(content).slice()
+  }
+
+  if (ArrayBuffer.isView(content)) {
+    return new Uint8Array(content.buffer, content.byteOffset, content.byteLength).slice()
+  }
+
+  throw new TypeError(
+    'put: the content must be a Uint8Array, another ArrayBuffer view, or an ArrayBuffer',
+  )
 }
 
 /** Checks that `options` is an object with a valid `timeoutMs` and `signal`. */

@@ -25,7 +25,7 @@ import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../core/iden
 import { formatUser, parseUser, toIdentityName } from '../core/login/identity-name.ts'
 import { allowsOfflineStart, awaitAnswer } from '../core/login/login-handler.ts'
 import type { FirstRequest } from '../core/login/login-request.ts'
-import { type ClientHandle, getClientHandle } from '../runtime/client.ts'
+import { type EarlyClient, getClientEarly } from '../runtime/client.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
@@ -59,7 +59,7 @@ export async function openEarlyStorage(
   waypost: Waypost,
   feature: string,
 ): Promise<EarlyStorage | undefined> {
-  const pending = getClientHandle(waypost, feature)
+  const pending = getClientEarly(waypost, feature)
   const isStarting = !pending.isIdle && !pending.shared.isReady && waypost.state !== 'closed'
   if (!isStarting || typeof indexedDB === 'undefined') {
     return undefined
@@ -99,7 +99,7 @@ export function ignoreStorageFailure(error: unknown): undefined {
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
 async function decryptStorage(
-  pending: ClientHandle,
+  pending: EarlyClient,
   name: string,
   database: Database,
   feature: string,
@@ -172,7 +172,7 @@ function storageCryptography(): StorageCrypto {
 async function predictIdentityName({
   options: { identity, replace },
   loginRequest,
-}: ClientHandle): Promise<string | undefined> {
+}: EarlyClient): Promise<string | undefined> {
   if (replace !== undefined) {
     return undefined
   }
@@ -192,7 +192,7 @@ async function predictIdentityName({
 }
 
 /** With `auth`, we expect the network of the user who was last logged in on this device. */
-function predictNetwork({ options, loginRequest }: ClientHandle): string {
+function predictNetwork({ options, loginRequest }: EarlyClient): string {
   const previousUser = loginRequest?.previousUser
   return previousUser === undefined
     ? (options.network ?? DEFAULT_NETWORK)
@@ -204,7 +204,7 @@ function predictNetwork({ options, loginRequest }: ClientHandle): string {
  * refused its key, and its user must still have access on this device.
  */
 async function willStartAs(
-  { options, loginRequest }: ClientHandle,
+  { options, loginRequest }: EarlyClient,
   id: PeerId,
   identityStorage: Storage,
 ): Promise<boolean> {

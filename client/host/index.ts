@@ -15,7 +15,6 @@ export type {
   Handle,
   HandleEvents,
   HandleOptions,
-  HandleState,
   IdentitySecret,
   ListenerOptions,
   On,
@@ -46,7 +45,7 @@ export {
   Client,
   delayClientUntil,
   enableFeature,
-  getClientHandle,
+  getClientEarly,
 } from '../runtime/client.ts'
 
 // Handles, events and argument checks, for an API that behaves like the core's.

@@ -63,7 +63,8 @@ export interface RoomHandleAccess extends RoomAccess {
 
 /**
  * Returns access to a room that the application passed to a feature. If the argument is not a room,
- * the error message names the function `caller`. Await `whenReady(room, caller)` first.
+ * the error message names the function `caller`. The room must be ready, as it is in the `start` of
+ * `shareResource`.
  *
  * @example
  * const access = getRoomAccess(room, 'openPoll')
@@ -76,7 +77,7 @@ export function getRoomAccess(
 ): RoomHandleAccess {
   const appRoom = getAppRoom(room, caller)
   const client = getClient(appRoom.waypost)
-  const joined = room.state !== 'closed' && appRoom.isJoined ? appRoom : undefined
+  const joined = room.state !== 'closed' && appRoom.hasConnection ? appRoom : undefined
 
   return Object.assign(createRoomAccess(client, room.name, joined), { signal: room.signal })
 }

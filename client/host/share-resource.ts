@@ -9,6 +9,7 @@
 // `attach` and `load`. Until it is ready, its calls wait, and its `error` says what holds it up.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { copyValue } from '../../protocol/core/base/formats/cbor.ts'
 import type { CallOptions, Handle, HandleEvents, Waypost } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import {
@@ -20,7 +21,7 @@ import {
 } from '../core/base/handles.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { oncePer } from '../core/base/once-per.ts'
-import { getClientHandle } from '../runtime/client.ts'
+import { getClientEarly } from '../runtime/client.ts'
 
 /** A wait that takes longer than this is unusual, so the handles show its reason. */
 const SILENT_WAIT_MS = 10_000
@@ -85,7 +86,7 @@ function findOrAddResource<Events extends HandleEvents>(
   options: ShareOptions<Events, unknown>,
 ): Resource<Events> {
   const { key, title, events = [] } = options
-  const client = getClientHandle(waypost, title)
+  const client = getClientEarly(waypost, title)
   const resources = getResources<Events>(waypost)
   const settings = toComparableSettings(options)
 
@@ -161,7 +162,10 @@ export class FeatureHandle<Events extends HandleEvents, Instance> extends OpenHa
     return this.resource.instance as Instance | undefined
   }
 
-  /** Like `guard`, but first waits until the handle is ready, for as long as the options allow. */
+  /**
+   * Like `guard`, but first waits until the handle is ready, for as long as the options allow.
+   * `work` gets the time that is left, and has to apply it, usually with `within`.
+   */
   call<Options extends CallOptions, Result>(
     what: string,
     options: Options | undefined,
@@ -170,9 +174,15 @@ export class FeatureHandle<Events extends HandleEvents, Instance> extends OpenHa
     const run = async (limits?: Options) => work(this.instance as Instance, limits as Options)
     const runAfterParent = (limits?: Options) => this.#parent.resource.whenReady(what, limits, run)
 
-    return this.guard(what, options, (limits) =>
-      this.resource.whenReady(what, limits, runAfterParent),
-    )
+    return this.guard(what, options, (limits) => {
+      this.resource.client?.start() // On a server, it may still be idle.
+      return this.resource.whenReady(what, limits, runAfterParent)
+    })
+  }
+
+  /** Copies a call's argument if the call has to wait, because the caller may then change it. */
+  preserve<Value>(value: Value, name: string): Value {
+    return this.resource.isReady && this.#parent.resource.isReady ? value : copyValue(value, name)
   }
 
   /** Closes us with the parent, and resolves once that is ready. Rejects if we close first. */

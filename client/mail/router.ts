@@ -14,7 +14,7 @@ import {
   distinctRecipients,
   extendCore,
   type FeatureHost,
-  getClientHandle,
+  getClientEarly,
   getEdges,
   getExtensions,
   getFeatureHost,
@@ -46,16 +46,16 @@ const loadMail = () => loadCode(() => import('./mail.ts'))
  * that. If it fails, the start of mail tries again, and reports the error.
  */
 export async function preload(waypost: Waypost): Promise<void> {
-  const handle = getClientHandle(waypost, 'openMail')
-  const { auth, identity } = handle.options
+  const client = getClientEarly(waypost, 'openMail')
+  const { auth, identity } = client.options
   const isPersistent = Boolean(auth) || identity !== undefined
-  if (!isPersistent || !isOnDevice() || handle.isAttached) {
+  if (!isPersistent || !isOnDevice() || client.isAttached) {
     return
   }
 
   // A document that the application opens right away shows its stored copy first.
   await Promise.resolve()
-  await handle.urgentWork
+  await client.urgentWork
 
   await loadMail().catch(() => {})
 }

@@ -147,7 +147,7 @@ export class AppRoom implements ChannelOwner {
   // ---- joining ----------------------------------------------------------------------------------
 
   /** True from the start of the join, which waits for the client, until we begin to leave. */
-  get isJoined(): boolean {
+  get hasConnection(): boolean {
     return this.connection?.isCurrent === true
   }
 
@@ -736,7 +736,7 @@ export class AppRoom implements ChannelOwner {
 
   updatePresence(changes: Fields): void {
     this.self.changePresence(changes)
-    if (this.isJoined) {
+    if (this.hasConnection) {
       this.#dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#countOtherSenders() })
     }
 
@@ -853,7 +853,7 @@ export class AppRoom implements ChannelOwner {
    * until our last messages have been delivered and `sending` has settled.
    */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
-    if (!this.isJoined || this.state === 'closed') {
+    if (!this.hasConnection || this.state === 'closed') {
       return
     }
 

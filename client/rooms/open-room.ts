@@ -15,7 +15,7 @@ const NOBODY: readonly never[] = []
 
 const roomsByHandle = new WeakMap<object, AppRoom>()
 
-/** Returns what is behind a room that the application has passed to the function `caller`. */
+/** Returns what is behind a room that the application has passed to `caller`, ready or not. */
 export function getAppRoom(handle: object, caller: string): AppRoom {
   const room = roomsByHandle.get(handle)
   if (room === undefined) {

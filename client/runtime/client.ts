@@ -83,18 +83,18 @@ type OpenFeature = (waypost: ReadyWaypost) => unknown
 type StartClient = (client: Client) => Promise<unknown>
 
 /** A client that may not be attached yet. */
-export type ClientHandle = Omit<Client, 'parts' | 'links'> & Partial<Pick<Client, 'parts'>>
+export type EarlyClient = Omit<Client, 'parts' | 'links'> & Partial<Pick<Client, 'parts'>>
 
 const clients = new WeakMap<object, Client>()
 
 /** Returns the client that the application has passed to `caller`, whatever its stage. */
-export function getClientHandle(waypost: Waypost, caller: string): ClientHandle {
-  const handle = clients.get(waypost)
-  if (handle === undefined) {
+export function getClientEarly(waypost: Waypost, caller: string): EarlyClient {
+  const client = clients.get(waypost)
+  if (client === undefined) {
     throw new TypeError(`${caller}: the first argument must be a client, from createClient()`)
   }
 
-  return handle
+  return client
 }
 
 /** Returns the client behind an object that `createClient()` has returned, once it is attached. */
@@ -115,7 +115,7 @@ export function getClient(waypost: object): Client {
  *   enableFeature(waypost, 'greeter', openGreeter)
  */
 export function enableFeature(waypost: Waypost, feature: string, open: OpenFeature): void {
-  const { enabledFeatures, isAttached, isClosed, api } = getClientHandle(waypost, feature)
+  const { enabledFeatures, isAttached, isClosed, api } = getClientEarly(waypost, feature)
   if (enabledFeatures.has(feature)) {
     return
   }
@@ -132,8 +132,8 @@ export function enableFeature(waypost: Waypost, feature: string, open: OpenFeatu
  * network.
  */
 export function delayClientUntil(waypost: Waypost, work: Promise<unknown>): void {
-  const handle = getClientHandle(waypost, 'delayClientUntil')
-  handle.urgentWork = Promise.allSettled([handle.urgentWork, work.then(() => sleep(0))])
+  const client = getClientEarly(waypost, 'delayClientUntil')
+  client.urgentWork = Promise.allSettled([client.urgentWork, work.then(() => sleep(0))])
 }
 
 export class Client implements LinksListener {
@@ -335,13 +335,13 @@ export class Client implements LinksListener {
   // ---- rooms ------------------------------------------------------------------------------------
 
   get joinedRooms(): AppRoom[] {
-    return [...this.rooms.values()].filter(({ isJoined }) => isJoined)
+    return [...this.rooms.values()].filter(({ hasConnection }) => hasConnection)
   }
 
   /** Finds one of the `joinedRooms`. */
   findRoom(name: string): AppRoom | undefined {
     const room = this.rooms.get(name)
-    return room?.isJoined ? room : undefined
+    return room?.hasConnection ? room : undefined
   }
 
   /** Finds the current connection to a room, whether the application or a feature has joined it. */

@@ -36,7 +36,8 @@ const loadLogin = () => loadCode(() => import('./login.ts'))
  * it is refused for good, it closes with the cause in `error`, together with all of its handles.
  *
  * On a server, the client does nothing until you await its `ready`, or that of one of its handles.
- * So the call is safe in a module that a server renders. A Node program uses `waypost/node`.
+ * So the call is safe in a module that a server renders. Calls of the DHT and of experimental
+ * features start it too. A Node program uses `waypost/node`.
  *
  * @example
  * const waypost = createClient({ edge: '/edge', auth: '/api/waypost' })

@@ -9,6 +9,8 @@ import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identities.ts'
 import { createCid, RAW } from '../../client/dht/content/cids.ts'
+import { openDht } from '../../client/dht.ts'
+import { createClient } from '../../client/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -40,6 +42,13 @@ const NOBODYS = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
 const loosely = (value: unknown) => value as never
 
 const connectPeer = () => openPeer(edge.url)
+
+it('starts an idle client for a call, although nobody has awaited `ready`', async () => {
+  await using waypost = createClient({ edge: edge.url })
+  const dht = openDht(waypost, { mesh: false })
+
+  expect(await dht.get(await dht.put(Uint8Array.of(1)))).toEqual(Uint8Array.of(1))
+})
 
 it('lists a peer under the name that it registered, with the TTL that it requested', async () => {
   const [ada, bob] = [await connectPeer(), await connectPeer()]

@@ -4,7 +4,7 @@
 
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { copyValue } from '../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import {
@@ -144,7 +144,7 @@ export class Channels<From extends Contact> {
   ): Promise<Result> {
     const { shared } = this.owner
     const callWithCopy = async () => {
-      const [copy] = decodeCbor(encodeCbor([value], 'message'))
+      const copy = copyValue(value, 'message')
       return shared.whenReady(what, options, (laterOptions) => call(copy, laterOptions))
     }
 

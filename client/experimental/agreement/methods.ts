@@ -55,14 +55,18 @@ export function createMethods(
     get canVote() {
       return handle.instance?.methods.canVote ?? false
     },
-    propose: (key, value, options) =>
-      handle.call('propose', options, ({ methods }, guarded) =>
-        methods.propose(key, value, guarded),
-      ),
-    updateMembers: (members, options) =>
-      handle.call('updateMembers', options, ({ methods }, guarded) =>
-        methods.updateMembers(members, guarded),
-      ),
+    async propose(key, value, options) {
+      const proposed = handle.preserve(value, 'value')
+      return handle.call('propose', options, ({ methods }, guarded) =>
+        methods.propose(key, proposed, guarded),
+      )
+    },
+    async updateMembers(members, options) {
+      const proposed = handle.preserve(members, 'members')
+      return handle.call('updateMembers', options, ({ methods }, guarded) =>
+        methods.updateMembers(proposed, guarded),
+      )
+    },
     moveVoteHere: (options) =>
       handle.call('moveVoteHere', options, ({ methods }, guarded) => methods.moveVoteHere(guarded)),
     get: (key) => handle.instance?.methods.get(key),

@@ -124,12 +124,22 @@ function createHandleApi(
     get peers() {
       return handle.instance?.peers.list ?? NO_PEERS
     },
-    average: (vector, options) =>
-      handle.call('average', options, ({ averages }, guarded) => averages.average(vector, guarded)),
-    map: (inputs, task, options) =>
-      handle.call('map', options, ({ jobs }, guarded) => jobs.map(inputs, task, guarded)),
-    save: (vector, options) =>
-      handle.call('save', options, ({ checkpoints }, guarded) => checkpoints.save(vector, guarded)),
+    async average(vector, options) {
+      const values = handle.preserve(vector, 'average: vector')
+      return handle.call('average', options, ({ averages }, guarded) =>
+        averages.average(values, guarded),
+      )
+    },
+    async map(inputs, task, options) {
+      const values = handle.preserve(inputs, 'map: inputs')
+      return handle.call('map', options, ({ jobs }, guarded) => jobs.map(values, task, guarded))
+    },
+    async save(vector, options) {
+      const values = handle.preserve(vector, 'save: vector')
+      return handle.call('save', options, ({ checkpoints }, guarded) =>
+        checkpoints.save(values, guarded),
+      )
+    },
     load: (cid, options) =>
       handle.call('load', options, ({ checkpoints }, guarded) => checkpoints.load(cid, guarded)),
   }

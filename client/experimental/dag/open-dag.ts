@@ -90,10 +90,12 @@ function createMethods(handle: FeatureHandle<DagEvents, SharedDag>): DagMethods 
       return handle.instance?.pendingCount ?? 0
     },
     history: () => handle.instance?.history() ?? [],
-    append: (value, options) =>
-      handle.call('append', options, (dag, guardedOptions) => {
+    async append(value, options) {
+      const appended = handle.preserve(value, 'value')
+      return handle.call('append', options, (dag, guardedOptions) => {
         checkOptions('append', guardedOptions, ['timeoutMs', 'signal'])
-        return dag.append(value, guardedOptions)
-      }),
+        return dag.append(appended, guardedOptions)
+      })
+    },
   }
 }

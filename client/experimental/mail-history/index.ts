@@ -18,7 +18,7 @@ import {
   checkDuration,
   checkOptions,
   type FeatureHost,
-  getClientHandle,
+  getClientEarly,
   getExtensions,
   getFeatureHost,
   type Handle,
@@ -106,7 +106,7 @@ export async function openMailHistory<
   >
 > {
   checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-  if (!getClientHandle(waypost, 'openMailHistory').enabledFeatures.has('mail')) {
+  if (!getClientEarly(waypost, 'openMailHistory').enabledFeatures.has('mail')) {
     throw mailRequiredError('openMailHistory')
   }
 

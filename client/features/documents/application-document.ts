@@ -25,7 +25,7 @@ import {
   delayClientUntil,
   delayClose,
   type EarlyStorage,
-  getClientHandle,
+  getClientEarly,
   getOpenHandle,
   ignoreStorageFailure,
   keepTrying,
@@ -116,7 +116,7 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
     }
   }
 
-  getClientHandle(waypost, 'openDocument').hasEditsInMemory = () =>
+  getClientEarly(waypost, 'openDocument').hasEditsInMemory = () =>
     [...documents].some(({ local, resource }) => {
       return !resource.closed.aborted && local.hasUnsentEdits && !local.copy.isStored
     })
@@ -522,7 +522,7 @@ export class ApplicationDocument {
   /** If the client closes or the code fails, the edits wait on the device for the next page. */
   async #sendInBackground(): Promise<void> {
     const waypost = this.#waypost
-    const handle = getClientHandle(waypost, 'openDocument')
+    const client = getClientEarly(waypost, 'openDocument')
 
     try {
       await this.#followClient(waypost.signal)
@@ -531,7 +531,7 @@ export class ApplicationDocument {
     } catch (error) {
       // We have no feature host to report to, because that is part of the code which may be
       // missing. A client that has closed ignores the report.
-      handle.parts?.failures.reporter('documents: syncing in the background')(error)
+      client.parts?.failures.reporter('documents: syncing in the background')(error)
     }
   }
 

@@ -6,7 +6,7 @@
 import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
 import {
   type CallOptions,
-  getClientHandle,
+  getClientEarly,
   loadCode,
   nowMs,
   type Room,
@@ -93,7 +93,7 @@ export function openPrivateDocument(
   nameOrUrl: string,
   options: PrivateDocumentOptions = {},
 ): PrivateDocument {
-  getClientHandle(waypost, 'openPrivateDocument') // Throws unless this is a client.
+  getClientEarly(waypost, 'openPrivateDocument') // Throws unless this is a client.
   return createPrivateDocument(waypost, nameOrUrl, options)
 }
 

@@ -65,8 +65,14 @@ export function openTopic<Message = unknown>(
     get size() {
       return handle.instance?.size ?? 0
     },
+    // Like a room's `send`, and unlike `handle.call`, this leaves a client on a server idle.
     send: (message: Message, sendOptions?: TopicSendOptions) =>
-      handle.call('send', sendOptions, (topic, guarded) => topic.send(message, guarded)),
+      handle.guard('send', sendOptions, (guarded) => {
+        const value = handle.preserve(message, 'message')
+        return handle.resource.whenReady('send', guarded, (limits = {}) =>
+          (handle.instance as Subscription).send(value, limits),
+        )
+      }),
   }
 
   // Only the schema, if there is one, checks that the messages really have this type.

@@ -9,7 +9,7 @@ import { safetyNumber } from '../../../protocol/features/users/safety-number.ts'
 import {
   type ClientOptions,
   getAccount,
-  getClientHandle,
+  getClientEarly,
   getFeatureHost,
   getOpenHandle,
   type PeerId,
@@ -202,7 +202,7 @@ export function onDeviceReplaced(
   waypost: Waypost,
   listener: (replacement: DeviceReplacement) => void,
 ): () => void {
-  const { options } = getClientHandle(waypost, 'onDeviceReplaced')
+  const { options } = getClientEarly(waypost, 'onDeviceReplaced')
   if (options.identity === undefined && options.auth === undefined) {
     throw new TypeError('onDeviceReplaced: only a client with an `identity` has devices')
   }
@@ -245,7 +245,7 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
   const users = getUsers(waypost)
   if (deviceId === (await users.deviceId())) {
     const close = () => users.close(identityError('device-removed', 'this device has been removed'))
-    const { shared } = getClientHandle(waypost, 'removeDevice')
+    const { shared } = getClientEarly(waypost, 'removeDevice')
     return shared.closeOnPurpose(users.removeDevice(deviceId).then(close))
   }
 
@@ -281,7 +281,7 @@ export async function signOutEverywhere(
     throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')
   }
 
-  const { shared } = getClientHandle(waypost, 'signOutEverywhere')
+  const { shared } = getClientEarly(waypost, 'signOutEverywhere')
   await shared.closeOnPurpose(login.signOutEverywhere())
 }
 

@@ -20,7 +20,7 @@ import {
   type EdgeAccess,
   type FeatureHost,
   getAccount,
-  getClientHandle,
+  getClientEarly,
   getEdges,
   oncePer,
 } from '../../host/index.ts'
@@ -123,7 +123,7 @@ export class Enroller {
 
     // A client that uses mail learns from its mailbox when it has lost its access.
     edges.on('accessInDoubt', () => {
-      if (!getClientHandle(this.#host.waypost, 'users').enabledFeatures.has('mail')) {
+      if (!getClientEarly(this.#host.waypost, 'users').enabledFeatures.has('mail')) {
         this.#recheckAccess()
       }
     })

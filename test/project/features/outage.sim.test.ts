@@ -101,6 +101,45 @@ it.each(['before', 'after'])('outlasts an outage that begins %s the join', async
   ])
 })
 
+it('uses the value that an argument had when the call was made', async () => {
+  const { team, sdk, openAll } = await start()
+  const [ada, bob] = [await team.device('ada').open(), await team.device('bob').open()]
+
+  const onNews = vi.fn()
+  await bob.run(async (waypost) => {
+    const channel = waypost.room('lobby').channel('render')
+    channel.on('message', (scene) => scene)
+    await sdk.openDht(waypost).announce({ capabilities: ['render'] })
+
+    const topic = await sdk.openTopic(waypost, 'news').ready
+    topic.on('message', onNews)
+  })
+
+  const results = await ada.run((waypost) => {
+    const { agreement, dag, compute, balancer } = openAll(waypost)
+    const dht = sdk.openDht(waypost)
+    const [list, bytes] = [[1], Buffer.of(1)]
+
+    const calls = [
+      agreement.propose('lunch', list).then(({ value }) => value),
+      dag.append(list).then(({ value }) => value),
+      compute.save(list).then((cid) => compute.load(cid)),
+      balancer.request(list),
+      dht.put(bytes).then((cid) => dht.get(cid)),
+      dht.publish('home', bytes).then(async () => (await dht.resolve(waypost.id, 'home'))?.value),
+    ]
+    const sending = sdk.openTopic(waypost, 'news').send(list)
+
+    list.fill(9)
+    bytes.fill(9)
+    return sending.then(() => Promise.all(calls))
+  })
+
+  await team.until(() => onNews.mock.lastCall)
+  const values = [...results, onNews.mock.lastCall?.[0]] as number[][]
+  expect(values.map(([first]) => first)).toEqual(Array(7).fill(1))
+})
+
 it('closes the handles with the cause of a refusal that follows an outage', async () => {
   const { team, openAll } = await start({ FEATURES: '' })
   const ada = await team.device('ada').open({ access: { rooms: ['hall'] } })

@@ -38,6 +38,11 @@ export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
   return unlessMalformed(() => decodeCbor(bytes)) ?? []
 }
 
+/** Returns the value as its receiver would get it. Throws as `encodeCbor` does. */
+export function copyValue<Value>(value: Value, name: string): Value {
+  return decodeCbor(encodeCbor([value], name))[0] as Value
+}
+
 // ---- the format ---------------------------------------------------------------------------------
 //
 // Each item begins with a *head*: three bits of major type and five bits of additional information.

@@ -2,6 +2,7 @@
 
 import {
   type CallOptions,
+  checkOptions,
   type Endpoint,
   type FeatureHost,
   getAppRoom,
@@ -51,6 +52,8 @@ export interface RollCall extends Handle {
  */
 export function openRollCall(room: Room, options: HandleOptions = {}): RollCall {
   const { waypost } = getAppRoom(room, 'openRollCall')
+  checkOptions('openRollCall', options, ['timeoutMs', 'signal'])
+
   const handle = shareResource<RollCallEvents, RoomCalls>(waypost, {
     title: `the roll call in '${room.name}'`,
     key: `roll-call ${room.name}`,
