@@ -21,14 +21,19 @@ import {
 } from '../core/base/handles.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { oncePer } from '../core/base/once-per.ts'
-import { getClientEarly } from '../runtime/client.ts'
+import { type EarlyClient, getClientEarly } from '../runtime/client.ts'
 
 /** A wait that takes longer than this is unusual, so the handles show its reason. */
 const SILENT_WAIT_MS = 10_000
 
+type Key = string | symbol
+
 interface ShareOptions<Events extends HandleEvents, Instance> {
-  /** Calls with the same key share one instance. It begins with the feature's name. */
-  readonly key: string
+  /**
+   * Calls with the same key share one instance. It begins with the feature's name. A new symbol
+   * gives the call an instance of its own.
+   */
+  readonly key: Key
   /** Names the instance in error messages, as in "the topic 'news'". */
   readonly title: string
   /** The events that the handles emit besides `state`, if any. */
@@ -40,7 +45,10 @@ interface ShareOptions<Events extends HandleEvents, Instance> {
   readonly settings?: Settings
   /** Like `settings`, but for arrays and plain objects, which need only have the same content. */
   readonly settingsByValue?: Settings
-  /** The handle waits for this one, such as a room, and closes with it. Default: the client. */
+  /**
+   * The handle waits for this one, such as a room, and closes with it. The parents of one key must
+   * be handles of the same thing. Default: the client.
+   */
   readonly parent?: Pick<Handle, 'signal'>
   /**
    * True if the instance calls `resource.setState` itself, and so decides when it is ready.
@@ -75,20 +83,24 @@ export function shareResource<Events extends HandleEvents, Instance>(
   options: ShareOptions<Events, Instance>,
 ): FeatureHandle<Events, Instance> {
   const { parent = waypost, title } = options
-  const resource = findOrAddResource(waypost, options)
+  const client = getClientEarly(waypost, title)
   const openParent = parent instanceof OpenHandle ? parent : getOpenHandle(parent, title)
+  const resource = findOrAddResource(client, openParent.resource, options)
 
   return new FeatureHandle(resource, openParent, options)
 }
 
 function findOrAddResource<Events extends HandleEvents>(
-  waypost: Waypost,
+  client: EarlyClient,
+  parent: SharedResource<HandleEvents>,
   options: ShareOptions<Events, unknown>,
 ): Resource<Events> {
   const { key, title, events = [] } = options
-  const client = getClientEarly(waypost, title)
-  const resources = getResources<Events>(waypost)
+  const resources = getResources<Events>(client.api)
   const settings = toComparableSettings(options)
+
+  // A listener may reopen a room before all handles that depend on the old one have closed.
+  resources.get(key)?.endIfOrphaned()
 
   // A feature can report `closed` without ending the resource. We then start a new one.
   const earlier = resources.get(key)
@@ -110,6 +122,7 @@ function findOrAddResource<Events extends HandleEvents>(
     events,
     settings,
     client,
+    parent,
     predecessor,
     onReleased,
   })
@@ -146,14 +159,10 @@ export class FeatureHandle<Events extends HandleEvents, Instance> extends OpenHa
     this.#parent = parent
 
     if (steps.start !== undefined) {
-      const parentReady = this.#followParent()
-      parentReady.then(
+      this.#followParent().then(
         () => this.#open(steps).catch((error) => void resource.end(error)),
         () => {}, // The handle has closed first.
       )
-
-      // The resource may be ready through another caller's parent, while ours is then refused.
-      this.ownOpening = steps.parent && parentReady
     }
   }
 
@@ -172,17 +181,16 @@ export class FeatureHandle<Events extends HandleEvents, Instance> extends OpenHa
     work: (instance: Instance, guarded: Options) => Promise<Result>,
   ): Promise<Result> {
     const run = async (limits?: Options) => work(this.instance as Instance, limits as Options)
-    const runAfterParent = (limits?: Options) => this.#parent.resource.whenReady(what, limits, run)
 
     return this.guard(what, options, (limits) => {
       this.resource.client?.start() // On a server, it may still be idle.
-      return this.resource.whenReady(what, limits, runAfterParent)
+      return this.resource.whenReady(what, limits, run)
     })
   }
 
   /** Copies a call's argument if the call has to wait, because the caller may then change it. */
   preserve<Value>(value: Value, name: string): Value {
-    return this.resource.isReady && this.#parent.resource.isReady ? value : copyValue(value, name)
+    return this.resource.isReady ? value : copyValue(value, name)
   }
 
   /** Closes us with the parent, and resolves once that is ready. Rejects if we close first. */
@@ -241,6 +249,7 @@ interface ResourceOptions<Events> {
   readonly events: readonly (keyof Events & string)[]
   readonly settings: Settings
   readonly client: Starter
+  readonly parent: SharedResource<HandleEvents>
   readonly predecessor: Promise<unknown> | undefined
   onReleased(): void
 }
@@ -262,12 +271,20 @@ export class Resource<Events extends HandleEvents> extends SharedResource<Events
   /** Set if an earlier resource with this key was still closing. Resolves once it has. */
   readonly predecessor: Promise<unknown> | undefined
   readonly #settings: Settings
+  readonly #parent: SharedResource<HandleEvents>
 
   constructor(options: ResourceOptions<Events>) {
-    const { title, events, settings, client, predecessor, onReleased } = options
+    const { title, events, settings, client, parent, predecessor, onReleased } = options
     super(title, events, (error) => this.#release(error, onReleased), client)
     this.#settings = settings
+    this.#parent = parent
     this.predecessor = predecessor
+  }
+
+  endIfOrphaned(): void {
+    if (this.#parent.closed.aborted) {
+      void this.end(this.#parent.error)
+    }
   }
 
   /** Throws if a later caller asks for other settings than the first one did. */
@@ -316,14 +333,12 @@ export class Resource<Events extends HandleEvents> extends SharedResource<Events
 }
 
 /** Returns a client's resources by key. Each of them stays listed until it has been released. */
-function getResources<Events extends HandleEvents>(
-  waypost: Waypost,
-): Map<string, Resource<Events>> {
-  return getResourceMap(waypost) as Map<string, Resource<Events>>
+function getResources<Events extends HandleEvents>(waypost: Waypost): Map<Key, Resource<Events>> {
+  return getResourceMap(waypost) as Map<Key, Resource<Events>>
 }
 
 const getResourceMap = oncePer((waypost: Waypost) => {
-  const resources = new Map<string, Pick<Resource<HandleEvents>, 'end'>>()
+  const resources = new Map<Key, Pick<Resource<HandleEvents>, 'end'>>()
 
   // The resources end as soon as the client starts closing, and the client waits until they have.
   waypost.signal.addEventListener('abort', () => {

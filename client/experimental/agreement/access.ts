@@ -4,7 +4,7 @@
 // Keys that begin with `waypost/` are reserved for features. The application never sees their
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
 
-import type { Endpoint, FeatureHost, Waypost } from '../../host/index.ts'
+import type { Endpoint, FeatureHost, Handle, Waypost } from '../../host/index.ts'
 import type { Decision } from './api.ts'
 import type { Claimant, Claims } from './claims.ts'
 import type { RunningMember } from './member.ts'
@@ -48,6 +48,8 @@ interface OpenAgreement {
   readonly waypost: Waypost
   /** The room in which the members meet. */
   readonly name: string
+  /** Its handle on the agreement that all callers share, as a parent for what they share too. */
+  readonly shared: Pick<Handle, 'signal'>
   /** Call this only once the agreement is ready. */
   getAccess(): AgreementAccess
 }

@@ -21,7 +21,13 @@ import { AGREEMENT_PING_MS } from '../../../protocol/experimental/agreement/limi
 import { agreementObjectName } from '../../../protocol/experimental/agreement/log-object.ts'
 import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
 import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
-import type { FeatureHost, FeatureSocket, OpenHandle, Resource } from '../../host/index.ts'
+import {
+  type FeatureHost,
+  type FeatureSocket,
+  keepTrying,
+  type OpenHandle,
+  type Resource,
+} from '../../host/index.ts'
 import type { AgreementEvents, AgreementOptions } from './api.ts'
 import {
   differentAgreementError,
@@ -41,13 +47,10 @@ export interface EdgeListener {
 }
 
 /** The socket closes with the agreement, and a fatal error closes the agreement. */
-type Lifetime = Pick<
-  Resource<AgreementEvents>,
-  'closed' | 'end' | 'isReady' | 'setFailure' | 'keepTrying'
->
+type Lifetime = Pick<Resource<AgreementEvents>, 'closed' | 'end' | 'isReady' | 'setFailure'>
 
 /** The open handles, oldest first, with the options that say which agreement each one expects. */
-export type Callers = Map<Pick<OpenHandle, 'close'>, AgreementOptions>
+export type Callers = Map<Pick<OpenHandle, 'close' | 'signal'>, AgreementOptions>
 
 export class EdgeConnection {
   readonly #host: FeatureHost
@@ -155,8 +158,11 @@ export class EdgeConnection {
     // One caller's wrong expectation must not close the others. Members that are given as users
     // have to be looked up, which can fail for a while.
     for (const [handle, options] of this.#callers) {
+      const { signal } = handle
+      const check = () => this.#checkWelcome(welcome, { ...options, signal })
+
       try {
-        return await this.#lifetime.keepTrying(() => this.#checkWelcome(welcome, options))
+        return await keepTrying(check, signal, (error) => this.#lifetime.setFailure(error))
       } catch (error) {
         await handle.close(error as WaypostError)
       }
@@ -208,6 +214,8 @@ export class EdgeConnection {
     const membership = await resolveMembership(this.#host, { members, validators }, endpoints)
     const proposal = await signFounding(this.#host, origin, membership)
 
+    // A caller that has closed in the meantime must not choose the members.
+    expected.signal?.throwIfAborted()
     this.#socket.send(encodeMessage({ kind: 'proposal', proposal }))
   }
 

@@ -51,7 +51,6 @@ type AnyRoom = Pick<Room, 'name' | keyof Handle>
 const EVENTS = ['decision', 'problem'] as const
 
 const getCallers = /* @__PURE__ */ oncePer((_: Resource<AgreementEvents>): Callers => new Map())
-let callCount = 0
 
 /**
  * Opens a room's agreement, and returns its handle at once. It founds the agreement if the room has
@@ -81,7 +80,7 @@ export function openAgreement<Value = unknown>(
   // that check. So its handle is a child of the shared one, and becomes ready by itself.
   const handle = shareResource<AgreementEvents, SharedAgreement>(waypost, {
     title: shared.resource.title,
-    key: `agreement call ${++callCount}`,
+    key: Symbol(),
     events: EVENTS,
     parent: shared,
     start: async (resource) => {
@@ -106,6 +105,7 @@ export function openAgreement<Value = unknown>(
   registerAgreement(agreement, {
     waypost,
     name: room?.name ?? NETWORK_ROOM,
+    shared,
     getAccess: () => (handle.instance as SharedAgreement).access,
   })
 

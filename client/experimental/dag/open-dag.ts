@@ -10,6 +10,7 @@ import {
   type FeatureHandle,
   getFeatureHost,
   type Handle,
+  type SharedResource,
   shareResource,
 } from '../../host/index.ts'
 import { type Agreement, getOpenAgreement } from '../agreement/index.ts'
@@ -22,6 +23,9 @@ export type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 /** What a DAG adds to the members that every handle has. */
 type DagMethods = Omit<Dag, keyof Handle>
 
+type SharedHandle = FeatureHandle<DagEvents, SharedDag>
+
+const EVENTS = ['vertex', 'final', 'checkpoint'] as const
 const NO_DATA: ReadonlyMap<string, never> = new Map<string, never>()
 
 /**
@@ -41,27 +45,58 @@ export function openDag<Value = unknown, Entry = unknown>(
   name: string,
   options: DagOptions<Value, Entry> = {},
 ): Dag<Value, Entry> {
-  const { waypost, name: roomName, getAccess } = getOpenAgreement(agreement, 'openDag')
-  const namedOptions = { ...(options as DagOptions), name }
+  const { waypost } = getOpenAgreement(agreement, 'openDag')
   checkArguments(name, options as DagOptions)
 
+  // Another caller may have the DAG open, while this one has yet to check that its agreement is
+  // the expected one. So its handle only mirrors a shared one, which we open after that check.
+  const handle = shareResource<DagEvents, SharedHandle>(waypost, {
+    title: `the DAG '${name}'`,
+    key: Symbol(),
+    events: EVENTS,
+    parent: agreement,
+    hasOwnState: true,
+    start: (resource) => {
+      const shared = shareDag(agreement, name, options as DagOptions)
+      resource.onEnd = (error) => shared.close(error)
+      return shared
+    },
+    attach: (shared, { resource }) => mirror(shared, resource),
+  })
+
+  return handle.expose(createMethods(handle), options) as Dag<Value, Entry>
+}
+
+function shareDag(agreement: AnyAgreement, name: string, options: DagOptions): SharedHandle {
+  const { waypost, name: roomName, shared, getAccess } = getOpenAgreement(agreement, 'openDag')
   const { validate, apply, batchMs } = options
-  const handle = shareResource<DagEvents, SharedDag>(waypost, {
+
+  return shareResource<DagEvents, SharedDag>(waypost, {
     title: `the DAG '${name}'`,
     key: `dag ${JSON.stringify([roomName, name])}`,
-    events: ['vertex', 'final', 'checkpoint'],
+    events: EVENTS,
     settings: { validate, apply, batchMs }, // All handles of the DAG must agree on these.
-    parent: agreement,
+    parent: shared,
     start: (resource) =>
-      new SharedDag(getFeatureHost(waypost, 'dag'), getAccess(), resource, namedOptions),
+      new SharedDag(getFeatureHost(waypost, 'dag'), getAccess(), resource, { ...options, name }),
     attach: (dag, { signal }) =>
       agreement.on('decision', ({ key }) => changesMembership(key) && dag.updateMembers(), {
         signal,
       }),
     load: (dag) => dag.restoreAndCatchUp(),
   })
+}
 
-  return handle.expose(createMethods(handle), options) as Dag<Value, Entry>
+/** Passes the shared DAG's events and state on to one caller. */
+function mirror(shared: SharedHandle, own: SharedResource<DagEvents>): void {
+  shared.listeners.add('vertex', (vertex) => own.emit('vertex', vertex))
+  shared.listeners.add('final', (vertex) => own.emit('final', vertex))
+  shared.listeners.add('checkpoint', (checkpoint) => own.emit('checkpoint', checkpoint))
+
+  own.timeoutError = (timeoutMs) => shared.resource.timeoutError?.(timeoutMs)
+  shared.follow(own.closed, ({ state, error, isReady }) =>
+    state === 'closed' ? own.end(error) : own.setState(state, error, isReady),
+  )
 }
 
 function checkArguments(name: string, options: DagOptions): void {
@@ -78,23 +113,25 @@ function checkArguments(name: string, options: DagOptions): void {
   }
 }
 
-function createMethods(handle: FeatureHandle<DagEvents, SharedDag>): DagMethods {
+function createMethods(handle: FeatureHandle<DagEvents, SharedHandle>): DagMethods {
+  const findDag = () => handle.instance?.instance
+
   return {
     get data() {
-      return handle.instance?.data ?? NO_DATA
+      return findDag()?.data ?? NO_DATA
     },
     get checkpoint() {
-      return handle.instance?.checkpointNumber ?? 0
+      return findDag()?.checkpointNumber ?? 0
     },
     get pending() {
-      return handle.instance?.pendingCount ?? 0
+      return findDag()?.pendingCount ?? 0
     },
-    history: () => handle.instance?.history() ?? [],
+    history: () => findDag()?.history() ?? [],
     async append(value, options) {
       const appended = handle.preserve(value, 'value')
-      return handle.call('append', options, (dag, guardedOptions) => {
+      return handle.call('append', options, (shared, guardedOptions) => {
         checkOptions('append', guardedOptions, ['timeoutMs', 'signal'])
-        return dag.append(appended, guardedOptions)
+        return (shared.instance as SharedDag).append(appended, guardedOptions)
       })
     },
   }

@@ -173,6 +173,49 @@ it('lets a later handle use an open agreement only if it is the expected one', a
   expect([await use(`${agreement.id}`), seen]).toEqual([Array(3).fill('none'), ['soup', 'tea']])
 })
 
+it('shows an open DAG to a later caller only once its own agreement is ready', async () => {
+  const { team, sdk, openAll } = await start()
+  const ada = await team.device('ada').open()
+  const first = await ada.run(openAll)
+  await ada.run(() => Promise.all([first.dag.append('first'), first.networkState.ready]))
+
+  await ada.run(async (waypost) => {
+    const agreement = sdk.openAgreement(waypost.room('lobby'), { id: 'A'.repeat(43) })
+    const dag = sdk.openDag(agreement, 'log')
+
+    expect([dag.state, await errorCode(dag.ready)]).toEqual(['loading', 'unverified'])
+    expect(dag.history()).toEqual([])
+  })
+
+  const second = await ada.run(openAll)
+  await ada.run(() => first.agreement.close())
+  await ada.run(() => Promise.all([second.dag.append('second'), second.networkState.ready]))
+  expect(second.dag.history()).toMatchObject([{ value: 'first' }, { value: 'second' }])
+})
+
+it('gives a room that is reopened from a listener nothing of the closing one', async () => {
+  const { team, sdk } = await start({ AGREEMENT_PASSWORD_ROOMS: 'lobby' })
+  const ada = await team.device('ada').open()
+
+  const history = await ada.run(async (waypost) => {
+    const room = waypost.room('lobby')
+    const openLog = (inRoom = room) => sdk.openDag(sdk.openAgreement(inRoom), 'log')
+    const [dag, sibling] = [openLog(), openLog()]
+    await Promise.all([dag.append('old'), sibling.ready])
+
+    let reopened = dag
+    dag.on('state', () => {
+      reopened = openLog(waypost.room('lobby', { password: 'new' }))
+    })
+
+    await room.close()
+    await reopened.append('new')
+    return reopened.history()
+  })
+
+  expect(history).toMatchObject([{ value: 'new' }])
+})
+
 it('says that another tab has the private routes, and takes them over later', async () => {
   const { team, sdk, openAll } = await start()
   const [first, second] = [await team.device('ada').open(), await team.device('ada').open()]
