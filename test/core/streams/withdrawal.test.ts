@@ -26,7 +26,7 @@ function startStreams(onStream: (stream: PeerStream) => void = () => {}) {
 
   const streams = new ClientStreams({
     parts: { identity: { connectionId: 'ada' }, failures: { reporter: () => () => {} } },
-    links: { findByEndpoint: () => link },
+    links: { findByEndpoint: () => link, settings: {} },
     findRoom: () => undefined,
     streamHandlers: new Map([['test', onStream]]),
     dropped: () => {},

@@ -1,6 +1,6 @@
 // Tests agreements on an edge that requires tokens, including user bans and read-only users.
 
-import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { Roster } from '../../../protocol/rooms/client/roster.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
@@ -29,6 +29,30 @@ it('does not let a read-only user create an agreement', async () => {
   const name = newRoom()
   const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).room(name).ready
   expect(await codeOf(openAgreement(room).ready)).toBe('not-allowed')
+})
+
+it('does not wait for the members of a caller that has closed', async () => {
+  const bob = newUser('bob')
+  const client = await openUser(edge.url, newUser('ada'))
+  const room = await client.room(newRoom()).ready
+
+  const realFetch = fetch
+  const lookups = vi
+    .spyOn(globalThis, 'fetch')
+    .mockImplementation((url, init) =>
+      `${url}`.includes(bob) ? Promise.reject(new TypeError('fetch failed')) : realFetch(url, init),
+    )
+  onTestFinished(() => lookups.mockRestore())
+
+  const first = openAgreement(room, { members: [{ userId: bob }] })
+  first.on('state', () => {})
+  await expect.poll(() => first.error?.code).toBe('edge-unreachable')
+
+  const second = openAgreement(room, { members: [client.id] })
+  second.on('state', () => {})
+  await first.close()
+
+  expect((await second.ready).members).toEqual([client.id])
 })
 
 it('lets a read-only member follow decisions, but not propose or vote', async () => {

@@ -36,17 +36,12 @@ it('repeats periodic work that has thrown synchronously', async () => {
   expect(onFailure).toHaveBeenCalledExactlyOnceWith(error)
 })
 
-it('reports why the list of hops could not be read, while it keeps trying', async () => {
-  const error = new Error('no answer')
-  const fetch = vi.fn().mockRejectedValue(error)
-  const { host, onFailure, closing } = stubHost({ fetch })
+// ../../project/features/outage.sim.test.ts shows that the routes then keep trying.
+it('reports why the list of hops could not be read, as a temporary failure', async () => {
+  const cause = new Error('no answer')
+  const { host, closing } = stubHost({ fetch: vi.fn().mockRejectedValue(cause) })
 
-  const opening = Directory.open(host, closing.signal).catch((reason: unknown) => reason)
-  await vi.advanceTimersByTimeAsync(0)
-  closing.abort()
-  await vi.runOnlyPendingTimersAsync()
+  const opening = Directory.open(host, closing.signal)
 
-  expect(await opening).toBe(error)
-  expect(fetch).toHaveBeenCalledTimes(2)
-  expect(onFailure).toHaveBeenCalledExactlyOnceWith(error)
+  await expect(opening).rejects.toMatchObject({ code: 'edge-unreachable', cause })
 })
