@@ -11,7 +11,7 @@ import { ChatPage, hidePostQuantum } from '../support/pages/chat-page.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
 
 /** These limits catch regressions, so each is 3% above what we last measured. */
-const CLIENT_BYTES_MAX = 118_300
+const CLIENT_BYTES_MAX = 110_100
 const READER_BYTES_MAX = 17_200
 const READER_WITH_ML_DSA_BYTES_MAX = 28_100
 
