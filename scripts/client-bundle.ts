@@ -176,8 +176,12 @@ export async function bundleClient({
     cwd: root,
     input: entries,
     platform: 'browser',
-    // An entry point keeps its 'use client', which a test of waypost/react checks.
-    checks: { moduleLevelDirective: false },
+    checks: {
+      // An entry point keeps its 'use client', which a test of waypost/react checks.
+      moduleLevelDirective: false,
+      // `waypost.js` includes features, which import at once some code that a chat loads later.
+      ineffectiveDynamicImport: !isPage,
+    },
     external: isPage ? /^node:/ : isPackageImport,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
