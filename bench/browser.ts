@@ -111,19 +111,30 @@ export function removeNativeAlgorithms(): void {
 }
 
 declare global {
-  /** The size of all WebSocket messages that the page has received. */
-  var socketBytes: number
+  /** The size of all messages that the page has received on WebSockets and data channels. */
+  var receivedBytes: number
 }
 
 /** Runs in the page before its scripts. */
-export function countSocketBytes(): void {
-  globalThis.socketBytes = 0
+export function countReceivedBytes(): void {
+  globalThis.receivedBytes = 0
+  const count = ({ data }: MessageEvent) => {
+    receivedBytes += data.byteLength ?? new Blob([data]).size
+  }
+
   globalThis.WebSocket = class extends WebSocket {
     constructor(...args: ConstructorParameters<typeof WebSocket>) {
       super(...args)
-      this.addEventListener('message', ({ data }) => {
-        socketBytes += data.byteLength ?? new Blob([data]).size
-      })
+      this.addEventListener('message', count)
+    }
+  }
+
+  // Both ends of a Waypost link create its channels, so none arrives as an event.
+  globalThis.RTCPeerConnection = class extends RTCPeerConnection {
+    override createDataChannel(label: string, options?: RTCDataChannelInit) {
+      const channel = super.createDataChannel(label, options)
+      channel.addEventListener('message', count)
+      return channel
     }
   }
 }

@@ -21,7 +21,7 @@ import {
   WAYPOST,
   within,
 } from './benchmark.ts'
-import { countSocketBytes, openBrowser, openProfile, removeNativeAlgorithms } from './browser.ts'
+import { countReceivedBytes, openBrowser, openProfile, removeNativeAlgorithms } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { BROADBAND } from './internet.ts'
 import type {} from './pages/editor.ts'
@@ -43,6 +43,8 @@ const TEXT_LENGTH = 10_000
 /** A run is five seconds of typing, in which Waypost signs and stores one log entry. */
 const KEYSTROKES_PER_RUN = 25
 const KEYSTROKE_PAUSE_MS = 200
+/** The reader has a batch of edits this long after the edge has confirmed it to the writer. */
+const BATCH_ARRIVAL_MS = 500
 const OPENINGS_PER_RUN = 3
 /** Time for Waypost's first background sync to finish. */
 const SETTLE_MS = 4_000
@@ -120,7 +122,7 @@ export async function openPairs<Library extends (typeof LIBRARIES)[number]>(
   const newPage = await openBrowser(stack)
   return byName(libraries, async (library) => {
     const [writer, reader] = [await newPage(), await newPage()]
-    await reader.addInitScript(countSocketBytes)
+    await reader.addInitScript(countReceivedBytes)
 
     if (lacksNativeAlgorithms) {
       await reader.addInitScript(removeNativeAlgorithms)
@@ -143,18 +145,25 @@ export const typing: Benchmark = {
     const pairs = await openPairs(stack, LIBRARIES)
     progress.show('warming up')
     await byName(LIBRARIES, (library) => call(pairs[library].writer, 'type', rounds * 50, 15))
-    await call(pairs[WAYPOST].reader, 'saved')
+
+    // Waypost's reader gets each edit twice: over the link, and up to 30 seconds later in a batch
+    // from the edge. Most runs have no such batch, so we count the bytes across all of them.
+    const countBytes = async () => {
+      await call(pairs[WAYPOST].writer, 'saved')
+      await sleep(BATCH_ARRIVAL_MS)
+      return byName(LIBRARIES, (library) => pairs[library].reader.evaluate(() => receivedBytes))
+    }
+    const bytesBefore = await countBytes()
 
     // The writers pause at random, so their keystrokes interleave and rarely compete for the CPU.
     const results = await together(LIBRARIES, rounds, async (library) => {
       const pair = pairs[library]
-      const bytesBefore = await pair.reader.evaluate(() => socketBytes)
       const typed = await call(pair.writer, 'type', KEYSTROKES_PER_RUN, KEYSTROKE_PAUSE_MS)
       await call(pair.reader, 'shownAt', typed.at(-1)![0])
-      const bytesAfter = await pair.reader.evaluate(() => socketBytes)
 
-      return { library, typed, bytes: (bytesAfter - bytesBefore) / typed.length, delayMs: 0 }
+      return { library, typed, delayMs: 0 }
     })
+    const bytesAfter = await countBytes()
 
     // The times are collected afterwards, so that collecting them cannot delay another library's
     // keystrokes.
@@ -179,7 +188,9 @@ export const typing: Benchmark = {
         name: 'typing/bytes',
         title: 'Data received for each keystroke',
         unit: 'bytes',
-        samples: samplesOf(results, ({ bytes }) => bytes),
+        samples: await byName(LIBRARIES, async (library) => [
+          (bytesAfter[library] - bytesBefore[library]) / (rounds * KEYSTROKES_PER_RUN),
+        ]),
         goals: [],
       },
     ]

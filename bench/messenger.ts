@@ -13,7 +13,7 @@ import {
   WAYPOST,
   within,
 } from './benchmark.ts'
-import { countSocketBytes, openBrowser, openProfile } from './browser.ts'
+import { countReceivedBytes, openBrowser, openProfile } from './browser.ts'
 import { BROADBAND, type Device } from './internet.ts'
 import type {} from './pages/messenger.ts'
 import { loadedBytes, SCRIPT_COUNTED_MS } from './site.ts'
@@ -114,11 +114,11 @@ async function measureBacklog(sender: Page, reader: Page, readerUrl: string) {
     await send(sender, address, BURST_MESSAGES)
   }
 
-  await reader.addInitScript(countSocketBytes)
+  await reader.addInitScript(countReceivedBytes)
   await reader.goto(readerUrl)
   const backlogMs = await receive(reader, BACKLOG_MESSAGES)
 
-  return { backlogMs, backlogBytes: await reader.evaluate(() => socketBytes) }
+  return { backlogMs, backlogBytes: await reader.evaluate(() => receivedBytes) }
 }
 
 async function measureDeliveries(rounds: number): Promise<Row[]> {
