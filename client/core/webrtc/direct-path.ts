@@ -62,8 +62,6 @@ export interface Connector {
   detectNat?(stunUrls: readonly string[]): Promise<NatType>
   /** Does the work of a first connection ahead of time. */
   prepare?(closed: AbortSignal | undefined): void
-  /** Lets the prepared connection learn its public address. */
-  gatherEarly?(stunServers: RTCIceServer[]): void
   /** The connection answers the offer if there is one, and otherwise makes its own. */
   create(host: DirectPathHost, offer: string | undefined): DirectPath
 }

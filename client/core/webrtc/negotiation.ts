@@ -259,15 +259,6 @@ export class DirectConnections {
     }
   }
 
-  /** With TURN, a connection has to gather anew once it has credentials, so we would gain nothing. */
-  async prepareServers(): Promise<void> {
-    await this.servers.prepare()
-
-    if (!this.servers.hasTurnForLinks) {
-      this.connector.gatherEarly?.(this.servers.forLinks)
-    }
-  }
-
   get extensions(): DirectExtensions {
     return this.#links.listener.features?.extensions ?? {}
   }

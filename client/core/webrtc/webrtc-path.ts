@@ -30,6 +30,10 @@ export class BrowserConnector implements Connector {
   /**
    * Creates a spare connection while the first room is being joined. The first peer then need not
    * wait for the browser to start its WebRTC stack and make a certificate.
+   *
+   * It must not gather candidates ahead of time with `iceCandidatePoolSize`. If Chromium 156 uses a
+   * pool that is still gathering, the candidates get the invalid component 0, and two peers with
+   * only such candidates cannot connect (2027-01).
    */
   prepare(closed: AbortSignal | undefined): void {
     if (closed?.aborted) {
@@ -43,11 +47,6 @@ export class BrowserConnector implements Connector {
     const expiry = setAlarm(nowMs() + SPARE_CONNECTION_MS, discard)
     this.#stopWatching = [expiry.cancel, watchPageHide(discard)]
     closed?.addEventListener('abort', discard)
-  }
-
-  gatherEarly(iceServers: RTCIceServer[]): void {
-    const spare = this.#spare
-    spare?.setConfiguration({ ...spare.getConfiguration(), iceServers, iceCandidatePoolSize: 1 })
   }
 
   create(host: DirectPathHost, offer: string | undefined): DirectPath {
@@ -110,10 +109,6 @@ function openPath(
     ])
 
     connection.setConfiguration({ ...connection.getConfiguration(), iceServers })
-    if (offer && connection.getConfiguration().iceCandidatePoolSize) {
-      return answerWithPool(connection, host)
-    }
-
     await connection.setLocalDescription()
     host.sendDescription(connection.localDescription?.sdp as string)
   }
@@ -143,19 +138,6 @@ function openPath(
 
     close: () => connection.close(),
   }
-}
-
-/**
- * Chromium 156 discards the candidates that it has gathered early at a final answer, but uses them
- * for a provisional one (2027-01). Firefox has neither such answers nor a pool of candidates.
- */
-async function answerWithPool(connection: RTCPeerConnection, host: DirectPathHost): Promise<void> {
-  const sdp = (await connection.createAnswer()).sdp as string
-  host.sendDescription(sdp)
-
-  // If a browser refuses this, the final answer gathers as usual.
-  await connection.setLocalDescription({ type: 'pranswer', sdp }).catch(host.onFailure)
-  await connection.setLocalDescription({ type: 'answer', sdp })
 }
 
 /** Resolves to true if the candidates in use go through a TURN server at either end. */

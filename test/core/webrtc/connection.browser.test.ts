@@ -1,9 +1,8 @@
 // Tests two Chromium pages with a real edge. They connect through the relay first, and then
 // directly.
 
-import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { newRoom } from '../../support/clients/clients.ts'
-import { StunServer } from '../../support/network/stun-server.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { areLinked, openPair, PageClient } from '../../support/pages/page-client.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -25,12 +24,9 @@ async function countOffers({ page }: PageClient): Promise<() => Promise<number>>
   const offers = await page.evaluateHandle(() => {
     const offers = { count: 0 }
     const { setLocalDescription } = RTCPeerConnection.prototype
-    RTCPeerConnection.prototype.setLocalDescription = function (
-      this: RTCPeerConnection,
-      ...args: unknown[]
-    ) {
+    RTCPeerConnection.prototype.setLocalDescription = function (this: RTCPeerConnection) {
       offers.count += this.remoteDescription === null ? 1 : 0
-      return Reflect.apply(setLocalDescription, this, args)
+      return Reflect.apply(setLocalDescription, this, [])
     }
 
     return offers
@@ -70,18 +66,6 @@ describe('two pages', () => {
     const [link] = (await alice.report()).links
     expect(link?.direct).toEqual({ state: 'open' })
     expect(link?.roundTripMs.direct).toBeGreaterThan(0)
-  })
-
-  it('ask STUN before they meet, unless they are `relayOnly`', async () => {
-    const [stun, unused] = await Promise.all([StunServer.start(), StunServer.start()])
-    onTestFinished(async () => void (await Promise.all([stun.stop(), unused.stop()])))
-    const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
-
-    await alice.joins(edge.url, newRoom(), { iceServers: [{ urls: unused.url }], relayOnly: true })
-    await bob.joins(edge.url, newRoom(), { iceServers: [{ urls: stun.url }] })
-
-    await expect.poll(() => stun.requests).toBeGreaterThan(0)
-    expect(unused.requests).toBe(0)
   })
 
   it('exchange a compressed, critical message', async () => {
