@@ -116,31 +116,31 @@ async function meet(a: Page, b: Page, room: string, waitMs = VERDICT_WITHIN_MS):
 }
 
 /**
- * Joins a new client from the second page. Resolves to the number of offers and answers that the
- * pages accepted, each of which starts ICE checks.
+ * Joins a new client from the second page. Resolves to the number of offers that the pages
+ * answered, each of which starts ICE checks.
  */
 async function checksWithNewcomer(a: Page, b: Page, room: string): Promise<number> {
   await b.evaluate(() => here.waypost.close())
   await a.waitForFunction(() => here.room.peers.length === 0)
 
   for (const page of [a, b]) {
-    await page.evaluate('accepted = 0')
+    await page.evaluate('answers = 0')
   }
 
   await enter(b, room)
   await verdictOf(b, VERDICT_WITHIN_MS)
-  return (await a.evaluate<number>('accepted')) + (await b.evaluate<number>('accepted'))
+  return (await a.evaluate<number>('answers')) + (await b.evaluate<number>('answers'))
 }
 
-function countAcceptedDescriptions(): void {
-  const { setRemoteDescription } = RTCPeerConnection.prototype
-  const counts = Object.assign(globalThis, { accepted: 0 })
-  RTCPeerConnection.prototype.setRemoteDescription = function (
+function countAnswers(): void {
+  const { setLocalDescription } = RTCPeerConnection.prototype
+  const counts = Object.assign(globalThis, { answers: 0 })
+  RTCPeerConnection.prototype.setLocalDescription = function (
     this: RTCPeerConnection,
     ...args: unknown[]
   ) {
-    counts.accepted++
-    return Reflect.apply(setRemoteDescription, this, args)
+    counts.answers += this.signalingState === 'have-remote-offer' ? 1 : 0
+    return Reflect.apply(setLocalDescription, this, args)
   }
 }
 
@@ -172,8 +172,7 @@ async function checkPair(
     return [cell, `detected the first NAT as ${nat}`]
   }
 
-  // A client that knows that its UDP is blocked can refuse an offer without knowing anything about
-  // the peer.
+  // A client that knows that its UDP is blocked says so, and a newcomer then has no reason to try.
   if (typeA === 'udp-blocked') {
     if ((await checksWithNewcomer(a, b, room)) > 0) {
       return [cell, 'attempted a direct connection to a new peer although UDP is blocked']
@@ -192,7 +191,7 @@ export async function pairs(lab: Lab, print: (line: string) => void): Promise<st
 
   for (const client of TYPES.flatMap((type) => [`${type}-a`, `${type}-b`])) {
     const page = await lab.page(client)
-    await page.evaluate(countAcceptedDescriptions)
+    await page.evaluate(countAnswers)
     pages.set(client, page)
   }
 

@@ -94,6 +94,9 @@ export class ProfileExchange implements NegotiationObserver {
 
     this.#sendProfile()
 
+    // An offer can reach a newcomer before the edge's info, without which it cannot skip.
+    void this.#negotiation.shared.servers.requestEdgeInfo().then(() => this.#actOnProfiles())
+
     const isFirstMeasurement = this.#network.lastKnownNat === undefined
     if (isFirstMeasurement) {
       this.#measurementTimer ??= setTimeout(() => this.#measureNat(), PROBE_DELAY_MS)
