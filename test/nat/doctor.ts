@@ -1,7 +1,7 @@
 // Opens the diagnostics page (the doctor) behind each type of NAT, and prints a table of the
 // results. Fails if the page reports the wrong type of NAT.
 
-import { edge, type Lab } from './lab.ts'
+import { DASHBOARD, type Lab } from './lab.ts'
 import { TYPES } from './pairs.ts'
 
 type Type = (typeof TYPES)[number]
@@ -23,7 +23,7 @@ export async function diagnoses(lab: Lab, print: (line: string) => void): Promis
 
   for (const type of TYPES) {
     const page = await lab.page(`${type}-a`)
-    await page.goto(`${edge}/#doctor`)
+    await page.goto(`${DASHBOARD}/#doctor`)
     await page.locator('#findings[aria-busy="false"]').waitFor({ timeout: 60_000 })
 
     const row = (id: string) => page.locator(`.finding[data-id="${id}"]`)

@@ -15,14 +15,17 @@ interface Scenario {
   readonly silenceMs: number
 }
 
+/** A link notices after three unanswered pings, which take 0.9 to 1.2 s (direct-watch.ts). */
+const CUT_SILENCE_MS = 1_400
+
 const SCENARIOS: readonly Scenario[] = [
-  { event: 'path between the peers cut', steps: ['cut a b'], silenceMs: 1_000 },
-  { event: "one side's UDP blocked", steps: ['cut a udp'], silenceMs: 1_000 },
+  { event: 'path between the peers cut', steps: ['cut a b'], silenceMs: CUT_SILENCE_MS },
+  { event: "one side's UDP blocked", steps: ['cut a udp'], silenceMs: CUT_SILENCE_MS },
   { event: 'NAT forgets its mappings', steps: ['flush a'], silenceMs: 1_000 },
   {
     event: 'path cut for 15 s, then back',
     steps: ['cut a b', 15, 'restore', 12],
-    silenceMs: 1_000,
+    silenceMs: CUT_SILENCE_MS,
   },
   { event: 'edge out of reach for 15 s', steps: ['cut a web', 15, 'restore'], silenceMs: 1_000 },
   { event: 'client moves to another NAT', steps: ['move alice elsewhere'], silenceMs: 3_000 },

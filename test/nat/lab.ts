@@ -40,6 +40,7 @@ createServer((request, response) => {
 `
 
 export const edge = EDGE
+export const DASHBOARD = `http://${PAGES_HOST}:8787`
 
 /** The programs that the emulator runs, and the Debian packages that contain them. */
 const PACKAGES = {
@@ -180,7 +181,6 @@ export class Lab {
         '--use-fake-ui-for-media-stream',
         '--autoplay-policy=no-user-gesture-required',
         `--host-resolver-rules=MAP ${PAGES_HOST} ${SERVER}`,
-        `--unsafely-treat-insecure-origin-as-secure=${EDGE}`,
       ],
     })
 
@@ -201,7 +201,7 @@ export class Lab {
     const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(
       ([name, value]) => ['--var', `${name}:${value}`],
     )
-    const entry = join(root, 'test', 'support', 'edge', 'worker-with-overrides.ts')
+    const entry = join(import.meta.dirname, 'worker.edge.ts')
     const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
     const flags = ['--local', '--ip', SERVER, '--port', '8787', '--inspector-port', '0']
     const state = [
