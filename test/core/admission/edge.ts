@@ -58,6 +58,8 @@ export interface RequestOptions {
   readonly key: IdentityKey
   readonly nowMs?: number
   readonly bits?: number
+  /** Makes the challenge's salt, which is random by default. */
+  readonly makeSalt?: typeof random
   /**
    * The origin and the network that the request is signed for. They default to ORIGIN and NETWORK.
    */
@@ -74,6 +76,7 @@ export async function requestOf({
   key,
   nowMs = NOW_MS,
   bits = 4,
+  makeSalt = random,
   origin,
   network,
 }: RequestOptions) {
@@ -84,7 +87,7 @@ export async function requestOf({
     { scope: SCOPE.pass, resource },
     bits,
     nowMs,
-    random,
+    makeSalt,
   )
 
   const challenge = readChallenge(given)!

@@ -227,7 +227,8 @@ describe('a pass request', () => {
   })
 
   it('is refused by the cheapest check that can detect the modification', async () => {
-    const body = await requestOf({ keys, key, bits: 8 })
+    // With a random salt, the changed nonce would solve its puzzle too in one of 256 runs.
+    const body = await requestOf({ keys, key, bits: 8, makeSalt: counting })
     await refusal(changed(body, 3), 'forged') // the timestamp, off by one second
     await refusal(changed(body, 5), 'forged') // the difficulty
     await refusal(changed(body, 8), 'forged') // salt
