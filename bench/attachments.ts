@@ -27,7 +27,7 @@ const TRANSFERS_MS_MAX = 60_000
 const GOALS = [{ max: 2.5, relativeTo: BARE }]
 
 /** The default budget would refuse the second file of the day. */
-const SETTINGS = { ATTACHMENT_BUDGET_SCALE: '100', USER_BUDGET_SCALE: '100' }
+const SETTINGS = { ALLOWANCE_SCALE: '100' }
 
 export const attachment: Benchmark = {
   name: 'attachment',

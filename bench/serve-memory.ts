@@ -24,7 +24,7 @@ const SETTINGS = {
   SOCKETS_PER_ADDRESS_MAX: '0',
   RATE_ADDRESS_PER_SECOND: '0',
   PRESENCE_TIMEOUT_MS: '600000',
-  BUDGET_SCALE: '1000',
+  ALLOWANCE_SCALE: '1000',
 }
 
 export const serveMemory: Benchmark = {

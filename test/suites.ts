@@ -31,6 +31,7 @@ const LONGER = [
   'connections/{limits.sim,topology}',
   'contract/{durability,readiness,devices,outcomes}.sim',
   'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',
+  'core/success.worker',
   'dag/dag.sim',
   'dht/{mesh.sim,discovery}',
   'documents/{checkpoints,hostile-members,live-edits,offline-attachments,presence}.sim',
@@ -40,7 +41,7 @@ const LONGER = [
   'mail-history/*.sim',
   'monitoring/visits.sim',
   'private/{attacks,routes}.sim',
-  'project/{removed-device.sim,cli,vars,worker-bundle}',
+  'project/{ledger-outage.sim,removed-device.sim,cli,vars,worker-bundle}',
   'server/large-log',
   'streams/schedules',
   'topics/{losses.sim,mesh.sim,topics.sim,unreliable-traffic}',
@@ -115,7 +116,7 @@ const SLOW = [
   'dht/{mesh,rendezvous}.client',
   'monitoring/{client-reports,cost,deployment}.client',
   'peer/{hop,peer}.client',
-  'project/{budget-charges,budgets,cloud-edge,errors,handles,recovery,test-edge}.client',
+  'project/{budgets,cloud-edge,errors,handles,recovery,test-edge}.client',
   'topics/{clusters,mesh-access,slow-reader}.client',
 
   // Each of these starts Chromium, and most open many pages.

@@ -22,6 +22,11 @@ export class Alarm {
     })
   }
 
+  /** True if the pending alarm fires by this time, so that `noLaterThan` would write nothing. */
+  firesBy(atMs: number): boolean {
+    return this.#atMs <= atMs
+  }
+
   /** Makes sure that the alarm fires by this time. Does nothing if the time is undefined. */
   noLaterThan(atMs: number | undefined): void {
     if (atMs === undefined || atMs >= this.#atMs) {

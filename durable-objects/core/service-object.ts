@@ -10,7 +10,7 @@ import { parseServiceObjectName } from '../../protocol/core/edge/service-object.
 import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
-import { StoredBudget } from './stored-budget.ts'
+import { StoredLedger } from './stored-budget.ts'
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 
@@ -45,7 +45,7 @@ class GeneratedSecret implements PassSecretService {
 
 export const CORE: ObjectFeature = {
   name: 'core',
-  services: { audit: AuditLog, budget: StoredBudget, 'pass-secret': GeneratedSecret },
+  services: { audit: AuditLog, ledger: StoredLedger, 'pass-secret': GeneratedSecret },
 }
 
 export class ServiceObject extends EdgeObject<unknown> {

@@ -6,7 +6,7 @@
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { ownerCost } from '../../protocol/mail/cost.ts'
+import { ONE_ROW_COST } from '../../protocol/mail/cost.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { Alarm } from '../core/alarm.ts'
@@ -61,7 +61,7 @@ export class MailboxExpiry {
       return
     }
 
-    const postponing = budget.tryToPay(payer, ownerCost(1)).then((isPaid) => {
+    const postponing = budget.tryToPay(payer, ONE_ROW_COST).then((isPaid) => {
       if (isPaid) {
         this.#postpone()
       }

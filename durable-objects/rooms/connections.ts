@@ -8,7 +8,6 @@
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
-import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
@@ -70,10 +69,7 @@ export class Connections implements MemberDirectory {
     callbacks: ConnectionCallbacks,
   ) {
     this.#ctx = ctx
-    this.rows = new MemberRows(
-      ctx,
-      new Budget(env, networkOfRoom(ctx.id.name ?? ''), Date.now, logFailure),
-    )
+    this.rows = new MemberRows(ctx, new Budget(env, Date.now, logFailure))
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
       bindingForBans: 'ROOMS',

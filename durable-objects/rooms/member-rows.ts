@@ -15,7 +15,7 @@ const PREFIX = 'member/'
 /**
  * A record is written, replaced if its member times out, and deleted by an alarm within minutes.
  */
-const RECORD_COST = { rows: 4, bytes: 0, retentionDays: 0 }
+const RECORD_COST = { rows: 4, bytes: 0 }
 
 /** The fingerprint is that of the settings under which the member was admitted. */
 type Row = [fingerprint: string, record: Uint8Array]

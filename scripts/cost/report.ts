@@ -171,7 +171,7 @@ function formatHours(hours: number): string {
 /** Budgets shrink as the network's runs out, so we let a real ledger say where they end. */
 function rowsUntilQuota(payers: number, scales: Scales): number {
   const ledger = new Ledger(scales)
-  const cost = { rows: 1, bytes: 0, retentionDays: 1 }
+  const cost = { rows: 1, bytes: 0 }
 
   let payer = 0
   while (isGranted(ledger.draw(payer, cost, NOTHING, 0))) {

@@ -28,13 +28,7 @@ const OPERATOR_SETTINGS = {
   Logins: ['TOKEN_JWKS_URL', 'TOKEN_AUDIENCE', 'ACCESS_LEASE_MS', 'BACKEND_KEY_VERSION'],
   'Your server': ['DOCUMENT_WEBHOOK_URL'],
   'Direct connections': ['ICE_SERVERS', 'TURN_KEY_ID', 'TURN_URLS'],
-  Storage: [
-    'BUDGET_SCALE',
-    'ATTACHMENT_BUDGET_SCALE',
-    'USER_BUDGET_SCALE',
-    'DOCUMENT_BYTES_MAX',
-    'DOCUMENT_IDLE_MS',
-  ],
+  Storage: ['ALLOWANCE_SCALE', 'DOCUMENT_BYTES_MAX', 'DOCUMENT_IDLE_MS'],
   'Many users behind one address': [
     'RATE_ADDRESS_PER_SECOND',
     'SOCKETS_PER_ADDRESS_MAX',

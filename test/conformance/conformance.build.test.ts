@@ -54,8 +54,7 @@ beforeAll(async () => {
   const vars = {
     FEATURES: 'agreement,private',
     AGREEMENT_ROOMS: 'room-*',
-    BUDGET_SCALE: 1_000,
-    USER_BUDGET_SCALE: 1_000,
+    ALLOWANCE_SCALE: 1_000,
     PRIVATE_TICK_MS: 200,
     PUSH_SECRET: 'A'.repeat(43),
   }

@@ -67,7 +67,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   "It reads the operator's settings or the application's arguments.": [
     'client/features/users/recovery-phrase.ts',
-    'protocol/core/edge/budget/limits.ts#readScales',
+    'protocol/core/edge/budget/limits.ts#readScale',
     'protocol/core/edge/settings/filter-lists.ts',
     'protocol/core/edge/settings/setting-types.ts',
     'protocol/core/identity/peer-id-codec.ts#parsePeerId',

@@ -3,9 +3,8 @@
 // result of `getPayer` to the Durable Object that does the writing.
 
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { PAYER_ACCOUNTS } from '../../protocol/core/edge/budget/limits.ts'
 import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
-import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
+import { PAYER_ACCOUNTS, type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import { addressToLimit, splitSubnet } from './client-address.ts'
 import { keyedHash } from './edge-keys.ts'
 import type { EdgeContext, Env } from './feature.ts'
@@ -71,7 +70,8 @@ export function getUserPayer(c: EdgeContext, userId: string): Promise<number> {
 /** The hash is keyed, so an attacker cannot choose a name that shares someone else's account. */
 async function hashToPayer(env: Env, name: string): Promise<number> {
   const hash = await keyedHash(env, name)
-  return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYER_ACCOUNTS
+  const firstBits = new DataView(hash.buffer, hash.byteOffset).getBigUint64(0)
+  return Number(firstBits % BigInt(PAYER_ACCOUNTS))
 }
 
 /**
@@ -79,14 +79,12 @@ async function hashToPayer(env: Env, name: string): Promise<number> {
  * the error `quota`.
  */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
-  await new Budget(c.env, c.get('network'), Date.now).pay(await getPayer(c), cost)
+  await new Budget(c.env, Date.now).pay(await getPayer(c), cost)
 }
 
 /** Like `pay`, for an optional write. Resolves to false if that must be skipped. */
 export async function tryToPay(c: EdgeContext, cost: Cost): Promise<boolean> {
-  const budget = new Budget(c.env, c.get('network'), Date.now, (problem, error) =>
-    logFailure(problem)(error),
-  )
+  const budget = new Budget(c.env, Date.now, (problem, error) => logFailure(problem)(error))
   return budget.tryToPay(await getPayer(c), cost)
 }
 
@@ -101,7 +99,7 @@ export async function paidWrite<Result>(
   write: () => Promise<Result>,
   hasStored: (result: Result) => boolean,
 ): Promise<Result> {
-  const budget = new Budget(c.env, c.get('network'), Date.now)
+  const budget = new Budget(c.env, Date.now)
   const payer = await getPayer(c)
   await budget.pay(payer, cost)
 

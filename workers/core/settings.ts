@@ -13,10 +13,7 @@ import {
 import { parseJsonFields, unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { isNetworkName } from '../../protocol/core/base/names.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
-import {
-  BUDGET_SCALE_SETTING,
-  USER_BUDGET_SCALE_SETTING,
-} from '../../protocol/core/edge/budget/limits.ts'
+import { ALLOWANCE_SCALE } from '../../protocol/core/edge/budget/limits.ts'
 import { SOCKETS_PER_ADDRESS_SETTING } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
 import { type NamedEdge, parseEdges } from '../../protocol/core/edge/settings/edge-list.ts'
@@ -169,8 +166,7 @@ export const SETTINGS = {
   ),
 
   // Protection against abuse.
-  BUDGET_SCALE: BUDGET_SCALE_SETTING,
-  USER_BUDGET_SCALE: USER_BUDGET_SCALE_SETTING,
+  ALLOWANCE_SCALE,
   // Many users in an office or on a mobile network can share one address. A page makes four
   // requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rateSetting(

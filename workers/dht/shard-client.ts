@@ -9,7 +9,7 @@ import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
-import { DHT_CLOSEST_MAX, DHT_TTL_SECONDS_MAX } from '../../protocol/dht/limits.ts'
+import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
 import { RegionQuery, type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { CachedShardTrees } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, readSites, type ShardSite } from '../../protocol/dht/sites.ts'
@@ -247,8 +247,6 @@ const ROW_BYTES = 160
  * (durable-objects/dht/schema.ts).
  */
 const DISK_FACTOR = 1.7
-/** Maximum lifetime of any record, in days. */
-const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 
 /**
  * Returns the cost of the requests when each record is stored in `copies` regions. Reads are not
@@ -278,6 +276,5 @@ function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost
   return {
     rows: rows * copies,
     bytes: Math.ceil(bytes * DISK_FACTOR) * copies,
-    retentionDays: RETENTION_DAYS,
   }
 }

@@ -5,7 +5,6 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/enc
 import { KIB } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { ownerCost } from '../../protocol/mail/cost.ts'
 import { tagListing } from '../../protocol/mail/crypto/list-version.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import {
@@ -268,7 +267,7 @@ async function storeSubscription(
   // subscription later. The subscription's bytes are covered by the cost of the mailbox, because
   // each subscription replaces the previous one.
   if (subscription !== null) {
-    await pay(c, ownerCost(SUBSCRIPTION_ROWS))
+    await pay(c, { rows: SUBSCRIPTION_ROWS, bytes: 0 })
   }
 
   await mailbox.subscribe(subscription)

@@ -11,7 +11,7 @@ import type { Platform } from './examination.ts'
 export const REQUEST_TIMEOUT_MS = 10_000
 
 export const QUOTA_ADVICE =
-  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in the Operations guide. Spending limits are in Cloudflare\'s dashboard, under Billing.'
+  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise ALLOWANCE_SCALE: see "Budgets" in the Operations guide. Spending limits are in Cloudflare\'s dashboard, under Billing.'
 
 export interface Failure {
   /** The edge's error code, or the doctor's own `no-answer` or `not-an-edge`. */

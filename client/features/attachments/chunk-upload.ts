@@ -175,7 +175,7 @@ export async function uploadChunks<Result>(
 }
 
 /** Rejects with `quota` if the upload would, and stores nothing. */
-export async function checkBudget(host: FeatureHost, upload: Upload): Promise<void> {
+export async function checkAllowance(host: FeatureHost, upload: Upload): Promise<void> {
   const request = chunkRequest(upload, 0, NO_BYTES)
   const dryRun = { ...request, query: { ...request.query, dryRun: '1' }, failsWhen: undefined }
   await sendChange(host, dryRun, upload.document)

@@ -39,7 +39,7 @@ import type {
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
 import {
-  checkBudget,
+  checkAllowance,
   FileSealer,
   newAttachmentId,
   type ReferenceAddress,
@@ -280,7 +280,7 @@ async function copyIntoDocument(
   const address = toAddress(await deriveCopyId(host, source), document)
   const onChunkStored = (fraction: number) => onProgress?.(fraction)
   const upload = { address, size, document, signal, onChunkStored }
-  await checkBudget(host, upload)
+  await checkAllowance(host, upload)
 
   const reader = await ChunkReader.open(host, source, { signal, usesCache: false })
   const chunks: Uint8Array[] = []

@@ -389,8 +389,7 @@ function parseRefusal(host: FeatureHost, { status, body }: Answer) {
   const { code, message = '', retryAfterMs } = parseEdgeError(parseJsonFields(text))
 
   // The edge's message for these already tells the user what to do.
-  const hasOwnAdvice =
-    code === 'not-found' || code === 'not-uploaded' || (code === 'quota' && status === 409)
+  const hasOwnAdvice = code === 'not-found' || code === 'not-uploaded'
   const error = hasOwnAdvice
     ? refusalError(code, message)
     : responseError(getAttachmentEdge(host).url, status, text)

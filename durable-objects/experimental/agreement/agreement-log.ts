@@ -11,7 +11,12 @@ import { encode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import {
+  Budget,
+  type Charge,
+  isLedgerFailure,
+  PaymentDue,
+} from '../../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
@@ -99,12 +104,14 @@ export class AgreementLog extends SocketObject<LogSettings> {
     send: (socket, frame) => this.sockets.send(socket, frame),
     onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
+  /** Keeps each socket's frames in order, even if one has to wait for its payment. */
+  readonly #frameQueues = new WeakMap<WebSocket, SerialQueue>()
   /** The frames that `#enqueue` sends when the current task ends. */
   readonly #broadcasts: { frame: Uint8Array; to: readonly string[] | undefined }[] = []
 
   // The room and the storage budget, which are in other objects
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
-  readonly #budget = new Budget(this.env, networkOfRoom(this.#name), Date.now, logFailure)
+  readonly #budget = new Budget(this.env, Date.now, logFailure)
 
   /** Answers GET /health. */
   probe(): number {
@@ -158,13 +165,19 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    const handled = this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message)))
+    const frames = this.#frameQueues.get(socket) ?? new SerialQueue()
+    this.#frameQueues.set(socket, frames)
+
+    const handled = frames.run(() => this.#enqueueFrame(socket, new Uint8Array(message)))
     return handled.catch((error) => {
-      if (findQuotaProblem(error) === undefined) {
+      if (isLedgerFailure(error)) {
+        logFailure('a write to an agreement could not be paid for', error)
+        this.sockets.close(socket, PLEASE_RECONNECT)
+      } else if (findQuotaProblem(error) !== undefined) {
+        this.sockets.close(socket, 'quota')
+      } else {
         throw error
       }
-
-      this.sockets.close(socket, 'quota')
     })
   }
 
@@ -214,10 +227,19 @@ export class AgreementLog extends SocketObject<LogSettings> {
       } catch (error) {
         // After a failure, memory may differ from storage, so the next task reloads the log.
         // It also sends any held broadcasts, which announce only what has been stored.
-        this.#log = undefined
+        if (!(error instanceof PaymentDue)) {
+          this.#log = undefined
+        }
+
         throw error
       }
     })
+  }
+
+  #enqueueFrame(socket: WebSocket, bytes: Uint8Array): Promise<void> {
+    return this.#budget.runCharged((charge) =>
+      this.#enqueue((log) => this.#receive(log, socket, bytes, charge)),
+    )
   }
 
   #sendBroadcasts(): void {
@@ -249,14 +271,19 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return this.#log
   }
 
-  async #receive(log: StoredLog, socket: WebSocket, bytes: Uint8Array): Promise<void> {
+  async #receive(
+    log: StoredLog,
+    socket: WebSocket,
+    bytes: Uint8Array,
+    charge: Charge,
+  ): Promise<void> {
     const peer = this.sockets.getState(socket)?.peer
     if (peer === undefined) {
       return
     }
 
     if (log.ledger === undefined) {
-      return this.#receiveFounding(log, socket, peer, bytes)
+      return this.#receiveFounding(log, socket, peer, bytes, charge)
     }
 
     // Anything but a sync request needs the right to send. A read-only user can still be listed as
@@ -268,13 +295,12 @@ export class AgreementLog extends SocketObject<LogSettings> {
     // After a restart all peers ask for missed decisions at once, and the responses would not all
     // fit in memory. While the pacer is busy, we put off the request instead of building a reply.
     if (isSync(bytes) && this.#pacer.isBusy(socket)) {
-      return this.#pacer.runWhenFree(socket, () =>
-        this.#enqueue((currentLog) => this.#receive(currentLog, socket, bytes)),
-      )
+      return this.#pacer.runWhenFree(socket, () => this.#enqueueFrame(socket, bytes))
     }
 
     const numberBefore = log.ledger.nextNumber
-    const outcome = await log.receive(peer, bytes, fromStoredPayer(this.sockets.tagsOf(socket)))
+    const payer = fromStoredPayer(this.sockets.tagsOf(socket))
+    const outcome = await log.receive(peer, bytes, payer, charge)
     if (outcome.kind === 'invalid') {
       return this.sockets.close(socket, 'malformed')
     }
@@ -297,16 +323,14 @@ export class AgreementLog extends SocketObject<LogSettings> {
     socket: WebSocket,
     peer: string,
     bytes: Uint8Array,
+    charge: Charge,
   ): Promise<void> {
     if (!this.#maySend(socket)) {
       return this.sockets.close(socket, 'not-allowed')
     }
 
-    const isFounded = await log.receiveFounding(
-      peer,
-      bytes,
-      fromStoredPayer(this.sockets.tagsOf(socket)),
-    )
+    const payer = fromStoredPayer(this.sockets.tagsOf(socket))
+    const isFounded = await log.receiveFounding(peer, bytes, payer, charge)
     if (!isFounded) {
       return this.sockets.close(socket, 'malformed')
     }

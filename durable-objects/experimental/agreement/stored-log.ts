@@ -9,7 +9,7 @@
 // agreement, and the *ledger* is the state that the decisions since then have produced. The edge
 // puts a proposal to the vote by signing an *offer*, which is a ballot that names it.
 
-import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import type { Budget, Charge } from '../../../protocol/core/edge/budget/budget.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { costOfFounding, costOfMessage } from '../../../protocol/experimental/agreement/cost.ts'
 import {
@@ -100,7 +100,12 @@ export class StoredLog {
    * Creates the agreement from a peer's frame. Resolves to false unless the frame is a founding
    * proposal that this peer has signed for this edge and room.
    */
-  async receiveFounding(peer: string, bytes: Uint8Array, payer: Payer): Promise<boolean> {
+  async receiveFounding(
+    peer: string,
+    bytes: Uint8Array,
+    payer: Payer,
+    charge: Charge,
+  ): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(ignoreMalformed)
     if (message?.kind !== 'proposal') {
       return false
@@ -116,7 +121,7 @@ export class StoredLog {
       return false
     }
 
-    await this.#owner.budget.pay(payer, costOfFounding(bytes.length))
+    charge(payer, costOfFounding(bytes.length))
     await this.adoptFounding(proposal)
     return true
   }
@@ -130,7 +135,12 @@ export class StoredLog {
   // ---- messages ---------------------------------------------------------------------------------
 
   /** Handles a peer's frame, once the agreement is founded. Calls must not overlap. */
-  async receive(from: string, bytes: Uint8Array, payer: Payer): Promise<FrameOutcome> {
+  async receive(
+    from: string,
+    bytes: Uint8Array,
+    payer: Payer,
+    charge: Charge,
+  ): Promise<FrameOutcome> {
     const machine = this.#foundedMachine
     const message = await checkMessage(suite, machine.ledger, bytes)
     if (message === 'malformed' || message === 'forged') {
@@ -154,17 +164,16 @@ export class StoredLog {
     }
 
     // Only proposals and uploaded decisions have a cost, which is paid before they are stored.
-    const { budget } = this.#owner
     const cost = costOfMessage(message, bytes.length, machine.ledger.epoch)
     if (cost !== undefined) {
-      await budget.pay(payer, cost)
+      charge(payer, cost)
     }
 
     const effects = await this.#dispatch(from, message)
 
     // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
     if (cost !== undefined && !effects.some(addsToStorage)) {
-      budget.refund(payer, cost)
+      this.#owner.budget.refund(payer, cost)
     }
 
     return { kind: 'done' }

@@ -1,22 +1,29 @@
 // The service that stores one attachment. A header records the file's state and when it expires,
-// and an alarm deletes it then. Each chunk is charged to the budget in attachment-budget.ts before
-// it is stored.
+// and an alarm deletes it then. Each chunk is paid for before it is stored.
 //
 // Every attachment starts with an expiry, so an abandoned upload cleans itself up. When the file is
 // added to a shared document, that document calls `cancelExpiry`, and becomes responsible for
 // deleting the file.
 
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { networkOfRoom } from '../../../protocol/core/base/names.ts'
+import { SerialQueue, sharePending } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
+import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { plus } from '../../../protocol/core/edge/budget/machine.ts'
+import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import {
+  chunkCost,
+  NEW_FILE_COST,
+  uploadCost,
+} from '../../../protocol/features/attachments/cost.ts'
 import { chunkIndexes, UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
-  type AttachmentBudgetService,
+  type AttachmentIndexService,
   type AttachmentService,
-  type ChargeResult,
   type ChunkUpload,
-  type FileCharge,
-  getAttachmentBudget,
+  getAttachmentIndex,
+  indexPartOf,
   type PutResult,
 } from '../../../protocol/features/attachments/service.ts'
 import { deleteEverything, markStored } from '../../core/storage-events.ts'
@@ -40,15 +47,16 @@ const chunkKey = (index: number) => `chunk/${index}`
 
 export class StoredAttachment implements AttachmentService {
   readonly #storage: DurableObjectStorage
-  readonly #budget: Remote<AttachmentBudgetService>
+  readonly #budget: Budget
+  readonly #index: Remote<AttachmentIndexService>
   readonly #name: string
   /**
-   * Runs the start of an upload and deletions one at a time. Each of them awaits the budget
-   * service, and another could otherwise start in the meantime.
+   * Runs the start of an upload and deletions one at a time. Each of them awaits the index, and
+   * another could otherwise start in the meantime.
    */
   readonly #changes = new SerialQueue()
-  /** The further chunks of an upload await the budget together, because it may be far away. */
-  readonly #arrivingChunks = new Set<Promise<PutResult>>()
+  /** The payments that are under way, by chunk, so that a repeat is not charged again. */
+  readonly #paying = new Map<number, Promise<unknown>>()
   /**
    * The chunks that we know to be stored, which saves reading them. A count in the header would
    * cost another written row for each chunk.
@@ -57,22 +65,21 @@ export class StoredAttachment implements AttachmentService {
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
     this.#storage = ctx.storage
-    this.#budget = getAttachmentBudget(env)
+    this.#budget = new Budget(env, Date.now)
+    this.#index = getAttachmentIndex(env, networkOfRoom(name), indexPartOf(name))
     this.#name = name
   }
 
   put(upload: ChunkUpload): Promise<PutResult> {
-    if (this.#header?.state !== 'uploading') {
-      return this.#changes.run(() => this.#put(upload))
-    }
-
-    const arriving = this.#put(upload).finally(() => this.#arrivingChunks.delete(arriving))
-    this.#arrivingChunks.add(arriving)
-    return arriving
+    // The further chunks of an upload await the ledger together, because it may be far away.
+    const hasBegun = this.#header?.state === 'uploading'
+    return hasBegun ? this.#put(upload) : this.#changes.run(() => this.#put(upload))
   }
 
-  checkBudget(file: FileCharge): Promise<ChargeResult> {
-    return this.#budget.checkFile(this.#name, file)
+  async checkAllowance(payer: Payer, fileBytes: number): Promise<void> {
+    if (this.#header === undefined) {
+      await this.#budget.payForUpload(payer, uploadCost(fileBytes), undefined)
+    }
   }
 
   read(index: number): Uint8Array | undefined {
@@ -106,8 +113,8 @@ export class StoredAttachment implements AttachmentService {
     return this.#changes.run(async () => {
       const header = this.#header
       if (header === undefined) {
-        // A crash can leave a charge for a first chunk that was never stored.
-        await this.#budget.release(this.#name)
+        // A crash can leave an entry for a file whose first chunk was never stored.
+        await this.#index.remove(this.#name)
         return true
       }
 
@@ -146,13 +153,20 @@ export class StoredAttachment implements AttachmentService {
       return earlyResult
     }
 
-    const chunk = { index, fileBytes: size, userId, payer }
-    const charge = await this.#budget.chargeChunk(this.#name, chunk)
-    if (charge.kind === 'quota') {
-      return { kind: 'quota', problem: charge.problem }
+    const cost = chunkCost(size, index)
+    const isFirstChunk = this.#header === undefined
+    if (isFirstChunk) {
+      await this.#budget.payForUpload(payer, uploadCost(size), plus(NEW_FILE_COST, cost))
+      await this.#index.add(this.#name, { userId, size, uploadedAtMs: Date.now() })
+    } else {
+      await sharePending(this.#paying, index, () => this.#budget.payForUpload(payer, cost, cost))
     }
 
-    // Meanwhile a deletion may have begun, or a repeat of this chunk may have been stored.
+    // Meanwhile the upload may have been deleted, or a repeat of this chunk may have been stored.
+    if (!isFirstChunk && this.#header === undefined) {
+      return { kind: 'upload-lost' }
+    }
+
     const lateResult = this.#findResultWithoutStoring(upload)
     if (lateResult !== undefined) {
       return lateResult
@@ -165,7 +179,7 @@ export class StoredAttachment implements AttachmentService {
     const isFileComplete = chunkIndexes(size).every((each) => this.#hasChunk(each))
     if (isFileComplete) {
       this.#save({ state: 'complete', size, uploader, expiresAtMs: Date.now() + ttlMs })
-    } else if (this.#header === undefined) {
+    } else if (isFirstChunk) {
       const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
       this.#save({ state: 'uploading', size, uploader, expiresAtMs })
     }
@@ -214,16 +228,14 @@ export class StoredAttachment implements AttachmentService {
   }
 
   /**
-   * Deletes the file and credits its bytes to the budget. The header is first saved as `deleting`
-   * with a new alarm, so that the alarm tries again if the budget service is unreachable.
+   * Deletes the file and its entry in the index. The header is first saved as `deleting` with a new
+   * alarm, so that the alarm tries again if the index is unreachable.
    */
   async #erase(header: Header): Promise<void> {
     this.#save({ ...header, state: 'deleting', expiresAtMs: Date.now() + DELETE_RETRY_MS })
     this.#knownChunks.clear()
 
-    // A charge that reached the budget after the release would never be credited.
-    await Promise.allSettled(this.#arrivingChunks)
-    await this.#budget.release(this.#name)
+    await this.#index.remove(this.#name)
     await deleteEverything(this.#storage)
   }
 }

@@ -4,7 +4,7 @@
 // each entry that adds a slot pays in advance for one `remove`.
 
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
+import type { Cost } from '../../../protocol/core/edge/budget/machine.ts'
 import type {
   AclChange,
   AclSlot,
@@ -39,7 +39,7 @@ const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'dele
  * Besides its own storage, a run pays for setting up a new document, or else in advance for
  * removing the slots that it adds.
  */
-export function runCost(run: readonly LogEntry[]): Amount {
+export function runCost(run: readonly LogEntry[]): Cost {
   const slotCount = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
   const prepayment = {
     rows: WRITES_PER_ROW * slotCount,
@@ -59,21 +59,6 @@ export function mayUseReserve(run: readonly LogEntry[], change: AclChange): bool
 
 function envelopeBytes({ envelopes }: LogEntry): number {
   return envelopes.length * KEY_ENVELOPE_BYTES
-}
-
-/**
- * Returns the size of all envelopes that a rotation needs, less those that its writer was charged
- * for. An entry may arrive without its envelopes. They count even then, because a later prepaid
- * `remove` could store a full set for free.
- */
-export function unpaidEnvelopeBytes(
-  entry: LogEntry,
-  { rotation }: AclChange,
-  isPrepaid: boolean,
-): number {
-  const allEnvelopeBytes = (rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
-  const paidBytes = isPrepaid ? 0 : envelopeBytes(entry)
-  return Math.max(0, allEnvelopeBytes - paidBytes)
 }
 
 /**

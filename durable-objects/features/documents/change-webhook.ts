@@ -9,7 +9,6 @@ import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SECOND_MS } from '../../../protocol/core/base/units.ts'
 import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import type { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
 import {
   type DocumentChange,
@@ -34,7 +33,7 @@ const STATE_KEY = 'webhook'
 /** A call that takes longer has failed. The object cannot hibernate while it waits. */
 const CALL_TIMEOUT_MS = 30 * SECOND_MS
 /** A call saves the state twice, and sets the alarm. */
-const CALL_COST = { rows: 3, bytes: 0, retentionDays: ASSUMED_LIFETIME_DAYS }
+const CALL_COST = { rows: 3, bytes: 0 }
 const PROBLEM = 'a change could not be reported to DOCUMENT_WEBHOOK_URL'
 
 export interface WebhookSettings {
@@ -88,7 +87,7 @@ class ChangeWebhook {
     // The writer pays afterwards, because a stored edit must be reported whatever the budget says.
     const effects = this.#dispatch({ kind: 'changed', change })
     if (effects.length > 0) {
-      ctx.waitUntil(budget.tryToPay(client.budget.payer(), CALL_COST))
+      ctx.waitUntil(budget.tryToPay(client.payer(), CALL_COST))
     }
   }
 

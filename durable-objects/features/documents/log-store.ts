@@ -7,7 +7,7 @@
 import { firstIndex } from '../../../protocol/core/base/containers/collections.ts'
 import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
+import type { Cost } from '../../../protocol/core/edge/budget/machine.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
 import type { AclChange, AclSlot } from '../../../protocol/features/documents/acl-slot.ts'
 import {
@@ -238,14 +238,11 @@ export class LogStore {
 
   /**
    * Applies and stores an ACL entry. If it replaces the document's keys, earlier entries lose
-   * their obsolete envelopes, and are stored again. Returns how many bytes that has freed.
+   * their obsolete envelopes, and are stored again.
    */
-  appendToAcl(entry: LogEntry, change: AclChange, nowMs: number): number {
-    const bytesIfNothingFreed = this.#aclBytes + storedBytes([entry])
+  appendToAcl(entry: LogEntry, change: AclChange, nowMs: number): void {
     const changedEntries = this.acl.apply(entry, change)
     this.#saveAclEntries(changedEntries, nowMs)
-
-    return bytesIfNothingFreed - this.#aclBytes
   }
 
   /** Adds the envelopes to an entry that was stored without them. */
@@ -299,10 +296,10 @@ export class LogStore {
   }
 
   /**
-   * Replaces the start of the log with a checkpoint, and returns the number of bytes freed.
+   * Replaces the start of the log with a checkpoint.
    * Cloudflare commits all writes of one event atomically.
    */
-  compact(checkpointEntry: LogEntry, parts: readonly Uint8Array[], nowMs: number): number {
+  compact(checkpointEntry: LogEntry, parts: readonly Uint8Array[], nowMs: number): void {
     const spansBefore = this.#spans
 
     // Backups protect an admin from other members. They are needless if all users share one place
@@ -326,11 +323,11 @@ export class LogStore {
     this.#rows.put('checkpoint', this.#checkpoint)
     this.#putBlob('checkpoint', seq, parts)
 
-    return this.#deleteUnusedRows(spansBefore)
+    this.#deleteUnusedRows(spansBefore)
   }
 
-  /** Deletes everything but the ACL, and returns the number of bytes freed. */
-  deleteContent(): number {
+  /** Deletes everything but the ACL. */
+  deleteContent(): void {
     const spansBefore = this.#spans
 
     this.#head = NO_CHECKPOINT
@@ -339,7 +336,7 @@ export class LogStore {
     this.#rows.delete('checkpoint')
     this.#rows.delete('backups')
 
-    return this.#deleteUnusedRows(spansBefore)
+    this.#deleteUnusedRows(spansBefore)
   }
 
   get #currentSpan(): LogSpan {
@@ -351,29 +348,23 @@ export class LogStore {
     return [...this.#backups.logs, this.#currentSpan]
   }
 
-  /** Deletes the rows of these spans that no remaining span needs, and returns their size. */
-  #deleteUnusedRows(spansBefore: readonly LogSpan[]): number {
+  /** Deletes the rows of these spans that no remaining span needs. */
+  #deleteUnusedRows(spansBefore: readonly LogSpan[]): void {
     const neededCheckpoints = new Set(this.#spans.map(({ checkpoint }) => checkpoint.seq))
     const neededEntries = new Set(this.#spans.flatMap(entrySeqs))
-    let freedBytes = 0
 
     for (const { checkpoint } of spansBefore) {
       if (!neededCheckpoints.has(checkpoint.seq)) {
-        const { entry: encodedEntry, length: blobBytes } = checkpoint
-        freedBytes += encodedEntry.length + blobBytes
         this.#deleteBlob('checkpoint', checkpoint.seq)
       }
     }
 
     for (const seq of new Set(spansBefore.flatMap(entrySeqs))) {
       if (!neededEntries.has(seq)) {
-        freedBytes += storedBytes([fromRow(this.#entryRow(seq))])
         this.#rows.delete(entryKey(seq))
         this.#deleteBlob('largeEdit', seq)
       }
     }
-
-    return freedBytes
   }
 
   // ---- rows -------------------------------------------------------------------------------------
@@ -443,6 +434,6 @@ export function storedBytes(entries: readonly LogEntry[]): number {
 }
 
 /** Returns what a writer's budget is charged for these entries and the parts of their blobs. */
-export function storageCost(entries: readonly LogEntry[], partCount = 0): Amount {
+export function storageCost(entries: readonly LogEntry[], partCount = 0): Cost {
   return { rows: WRITES_PER_ROW * (entries.length + partCount), bytes: storedBytes(entries) }
 }

@@ -29,7 +29,7 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
       safeguard: this.#createSafeguard(),
       // This id changes whenever the object is restored from a backup.
       restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
-      pay: (payer, cost) => new Budget(this.env, this.#network, Date.now).pay(payer, cost),
+      runCharged: (task) => new Budget(this.env, Date.now).runCharged(task),
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
   )

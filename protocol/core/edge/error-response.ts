@@ -79,7 +79,7 @@ export function responseError(
   // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
   const quotaProblem = edgeCode === 'quota' ? message : findQuotaProblemInResponse(status, text)
   if (quotaProblem !== undefined) {
-    return new WaypostError('quota', quotaProblem, { ...options, cause: 'quota' })
+    return refusalError('quota', quotaProblem, { ...options, cause: 'quota' })
   }
 
   const problem = message ?? `${origin} answers with status ${status}; try again later`

@@ -59,11 +59,14 @@ const COUNTERS = [
   'rowsRead',
   'rowsWritten',
   'storedBytes',
+  'chargedRows',
+  'chargedBytes',
 ] as const
 
 /**
  * One of `workerRequests`, `calls`, `alarms`, `socketMessages`, `pings`, `wakeUps`, `awakeMs`,
- * `rowsRead`, `rowsWritten` and `storedBytes`.
+ * `rowsRead`, `rowsWritten` and `storedBytes`, or `chargedRows` and `chargedBytes`, which are what
+ * Waypost has charged to the daily allowances of all users.
  */
 export type Counter = (typeof COUNTERS)[number]
 type Totals = Record<Counter, number>

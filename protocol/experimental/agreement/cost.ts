@@ -5,26 +5,19 @@
 // the votes that follow never have to draw on the budget.
 
 import { SIZES } from '../../core/crypto/suite.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../core/edge/budget/limits.ts'
 import type { Cost } from '../../core/edge/budget/machine.ts'
 import type { Epoch } from './epoch.ts'
 import type { Message } from './types.ts'
-
-const longTermCost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
-  rows,
-  bytes,
-  retentionDays: ASSUMED_LIFETIME_DAYS,
-})
 
 /**
  * Charged when the first peer connects. It covers the fixed records of a new agreement, such as the
  * edge's signing key and an entry in the backup catalog.
  */
-export const NEW_AGREEMENT_COST = longTermCost({ rows: 8, bytes: 24_576 })
+export const NEW_AGREEMENT_COST = { rows: 8, bytes: 24_576 }
 
 /** Charged when a peer then sends the *founding* proposal, which creates the agreement. */
 export function costOfFounding(frameBytes: number): Cost {
-  return longTermCost({ rows: 1, bytes: frameBytes })
+  return { rows: 1, bytes: frameBytes }
 }
 
 /**
@@ -48,12 +41,12 @@ export function costOfMessage(
 
   if (message.kind === 'proposal') {
     const votesBytes = epoch.quorum * SIZES.signature
-    return longTermCost({ rows: DECISION_ROWS, bytes: storedBytes + votesBytes })
+    return { rows: DECISION_ROWS, bytes: storedBytes + votesBytes }
   }
 
   // A member uploads a decision that was made without the edge. The frame includes the votes.
   if (message.kind === 'certificate' && message.phase === 'commit') {
-    return longTermCost({ rows: DECISION_ROWS, bytes: storedBytes })
+    return { rows: DECISION_ROWS, bytes: storedBytes }
   }
 
   return undefined

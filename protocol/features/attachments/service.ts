@@ -1,5 +1,5 @@
 // The interfaces of the edge's two services for attachments: one stores the chunks of a file, and
-// the other charges them to the upload budget. Both run in `ServiceObject`, the Durable Object
+// the other lists the files of each network. Both run in `ServiceObject`, the Durable Object
 // class that features share, so attachments need no class of their own.
 
 import type { Payer } from '../../core/edge/budget/payer.ts'
@@ -12,19 +12,11 @@ export const ACCESS_KEY_HEADER = 'Waypost-Key'
 /** The edge answers the upload of a chunk with this status if it then has the whole file. */
 export const FILE_COMPLETE_STATUS = 201
 
-/** What the budget needs to know about a file. */
-export interface FileCharge {
+export interface ChunkUpload {
   readonly fileBytes: number
-  readonly userId: string | undefined
-  /** The address or user whose budget is charged. */
-  readonly payer: Payer
-}
-
-export interface ChunkCharge extends FileCharge {
   readonly index: number
-}
-
-export interface ChunkUpload extends ChunkCharge {
+  readonly userId: string | undefined
+  readonly payer: Payer
   /** The encrypted chunk. */
   readonly sealed: Uint8Array
   /** How long the finished attachment is kept, unless `cancelExpiry` is called. */
@@ -40,11 +32,13 @@ export interface AttachmentSearch {
   readonly after?: string | undefined
 }
 
-export interface AttachmentEntry extends AttachmentAddress {
+export interface FileDetails {
   readonly userId?: string | undefined
   readonly size: number
   readonly uploadedAtMs: number
 }
+
+export type AttachmentEntry = AttachmentAddress & FileDetails
 
 export interface AttachmentPage {
   readonly attachments: readonly AttachmentEntry[]
@@ -56,14 +50,13 @@ export type PutResult =
   | { readonly kind: 'stored'; readonly isFileComplete: boolean }
   /** The id belongs to another upload, or this one is being deleted. */
   | { readonly kind: 'upload-lost' }
-  | { readonly kind: 'quota'; readonly problem: string }
 
 /** The service `attachment`, of which there is one object for each file. */
 export interface AttachmentService {
   /** Stores one chunk. Chunks may arrive in any order, and repeating one changes nothing. */
   put(upload: ChunkUpload): Promise<PutResult>
-  /** Says whether the budget covers the chunks that are not stored yet. It changes nothing. */
-  checkBudget(file: FileCharge): Promise<ChargeResult>
+  /** Rejects with a quota error if the upload could not begin. It changes nothing. */
+  checkAllowance(payer: Payer, fileBytes: number): Promise<void>
   /** Returns undefined unless the attachment is complete. */
   read(index: number): Uint8Array | undefined
   /**
@@ -77,22 +70,12 @@ export interface AttachmentService {
   delete(uploader?: string): Promise<boolean>
 }
 
-export type ChargeResult =
-  | { readonly kind: 'granted' }
-  /** `problem` says which budget is too small. */
-  | { readonly kind: 'quota'; readonly problem: string }
-
-/** The service `attachment-budget`. Its calls can be repeated, so callers retry after a failure. */
-export interface AttachmentBudgetService {
-  chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult
-  /** Says whether the rest of the file could be charged now. It changes nothing. */
-  checkFile(objectName: string, file: FileCharge): ChargeResult
-  /** Returns one page of a network's attachments. */
-  list(network: string, search: AttachmentSearch): AttachmentPage
-  /** Credits the attachment's storage back to its payer. */
-  release(objectName: string): void
-  /** Returns the storage that each network's attachments take. */
-  storedBytes(): Map<string, number>
+/** The service `attachment-index`. Its calls can be repeated, so callers retry after a failure. */
+export interface AttachmentIndexService {
+  add(objectName: string, details: FileDetails): void
+  remove(objectName: string): void
+  /** Returns one page of this part of the index. Its `next` is the name of an object. */
+  list(search: AttachmentSearch): AttachmentPage
 }
 
 /**
@@ -117,6 +100,18 @@ export function parseObjectName(name: string): AttachmentAddress {
   return { id, document, room }
 }
 
-export function getAttachmentBudget(env: ServiceEnv) {
-  return serviceClient<AttachmentBudgetService>(env, 'attachment-budget')
+/**
+ * A network's index is spread over this many objects, which together take thousands of uploads a
+ * second. A change would leave the entries of deleted files behind.
+ */
+export const INDEX_PARTS = 16
+
+/** Returns the part of the index that lists this object. Ids are random, so the parts are even. */
+export function indexPartOf(objectName: string): number {
+  const characters = [...parseObjectName(objectName).id]
+  return characters.reduce((sum, character) => sum + character.charCodeAt(0), 0) % INDEX_PARTS
+}
+
+export function getAttachmentIndex(env: ServiceEnv, network: string, part: number) {
+  return serviceClient<AttachmentIndexService>(env, 'attachment-index', `${network}/${part}`)
 }

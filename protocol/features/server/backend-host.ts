@@ -3,8 +3,7 @@
 // file.
 
 import { optionalSecret } from '../../core/admission/keys.ts'
-import type { Cost } from '../../core/edge/budget/machine.ts'
-import type { Payer } from '../../core/edge/budget/payer.ts'
+import type { Budget } from '../../core/edge/budget/budget.ts'
 import { integer, type RawValuesOf, secret } from '../../core/edge/settings/setting-types.ts'
 
 export const BACKEND_SETTINGS = {
@@ -27,8 +26,8 @@ export interface BackendHost {
   readonly safeguard: Safeguard
   /** Changes whenever the store is restored from a backup. */
   readonly restoreId: string
-  /** Charges a storage budget of this network. Rejects with a quota error if that has run out. */
-  pay(payer: Payer, cost: Cost): Promise<void>
+  /** Runs a task that charges a user. Rejects with a quota error if their allowance is used up. */
+  runCharged: Budget['runCharged']
   /** Sets the time of the next call of `JobRunner.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
 }

@@ -12,7 +12,7 @@ import { integer } from '../../core/edge/settings/setting-types.ts'
  * stored counts.
  */
 export const VOUCHERS_TOTAL_MAX = 1_000
-export const VOUCHER_COST = { rows: 2, bytes: 128, retentionDays: 1 }
+export const VOUCHER_COST = { rows: 2, bytes: 128 }
 /** The minimum age of an identity that vouches. */
 export const VOUCH_AFTER_MS = DAY_MS
 

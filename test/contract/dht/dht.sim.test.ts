@@ -99,7 +99,7 @@ describe('during an outage of the edge', () => {
 })
 
 it('rejects with `quota` once the budget is spent, and a visitor finds all earlier puts', async () => {
-  const { team, ada } = await startNeighbours({ USER_BUDGET_SCALE: '0.01' })
+  const { team, ada } = await startNeighbours({ ALLOWANCE_SCALE: '0.01' })
 
   const cids: string[] = []
   const codes = new Set<string>()

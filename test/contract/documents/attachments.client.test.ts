@@ -85,15 +85,14 @@ describe('on a closed edge', () => {
   })
 })
 
-it('text can still be saved when photos have used up their budget', async () => {
+it('text can still be saved when photos have used up their part of the allowance', async () => {
   await using edge = await startCloudEdge({ cloud })
   const ada = await openClient(edge.url)
   const notes = await openPrivateDocument(ada, 'notes').ready
 
-  await notes.attach(new Blob([new Uint8Array(49_800_000)]))
+  await notes.attach(new Blob([new Uint8Array(59_600_000)]))
   expect(await codeOf(notes.attach(photo))).toBe('quota')
 
-  // This edit and the photos would not fit into one budget of 60 MB.
   body(notes).insert(0, randomBytes(8_000_000).toString('base64'))
   await notes.sync()
   expect([notes.saved, notes.error, ada.status().error]).toEqual(['edge', undefined, undefined])

@@ -275,7 +275,7 @@ it('rejects mail while the disk is full, and goes on afterwards', async () => {
 })
 
 it('delivers a large backlog that an urgent message overtakes, while its sender is offline', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
+  const { team, ada, bob } = await start({ ALLOWANCE_SCALE: '20' })
 
   // A session keeps the keys of at most 1,000 messages that it has skipped.
   const backlog = numbers(1_010)
@@ -336,7 +336,7 @@ it("clears a replaced device's mailbox at the next attempt if the first has fail
 })
 
 it('keeps a bounded amount of handled mail in a tab without a listener', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
+  const { team, ada, bob } = await start({ ALLOWANCE_SCALE: '20' })
   const idle = await bob.device.open()
   await ada.send(numbers(1_050), { timeoutMs: 4 * MINUTE })
   await team.until(() => bob.received.length === 1_050)
@@ -494,8 +494,7 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   const capacity = (count * 0.75) / 2 // One user gets half of the space for a priority.
   const { team, ada, bob } = await start({
     TEST_MAILBOX_MESSAGES_MAX: String(count),
-    BUDGET_SCALE: '20',
-    USER_BUDGET_SCALE: '20',
+    ALLOWANCE_SCALE: '20',
   })
   const bytesBefore = ada.device.disk.bytes
   await bob.tab.close()
@@ -514,7 +513,7 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
 })
 
 it('lets mail pass a flood for a channel without a listener, and fails its excess', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
+  const { team, ada, bob } = await start({ ALLOWANCE_SCALE: '20' })
   const mallory = await team.device('mallory').open()
   const sentIds: string[] = []
   const failedIds: string[] = []
@@ -564,7 +563,7 @@ it('lets mail pass a flood for a channel without a listener, and fails its exces
 })
 
 it('refuses nothing from a full inbox while the application listens for no mail', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: 10, USER_BUDGET_SCALE: 10 })
+  const { team, ada, bob } = await start({ ALLOWANCE_SCALE: 10 })
   await bob.tab.close()
   await ada.send(numbers(1_100), { timeoutMs: 4 * MINUTE })
 

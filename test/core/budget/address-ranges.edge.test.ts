@@ -23,6 +23,6 @@ it('gives a /56 two budgets, and a /48 eight', async () => {
 })
 
 it('keeps other ranges and IPv4 addresses apart', async () => {
-  expect(await payersOf((index) => `2001:db8:${hex(index)}::1`)).toBeGreaterThan(230)
-  expect(await payersOf((index) => `203.0.113.${index}`)).toBeGreaterThan(230)
+  expect(await payersOf((index) => `2001:db8:${hex(index)}::1`)).toBe(256)
+  expect(await payersOf((index) => `203.0.113.${index}`)).toBe(256)
 })

@@ -4,10 +4,10 @@ import { expect, it } from 'vitest'
 import { NETWORK_BUDGET, readScales } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Cost, Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
 
-const MANY_ROWS: Cost = { rows: 9, bytes: 0, retentionDays: 1 }
-const MANY_BYTES: Cost = { rows: 0, bytes: 100_000, retentionDays: 1 }
+const MANY_ROWS: Cost = { rows: 9, bytes: 0 }
+const MANY_BYTES: Cost = { rows: 0, bytes: 100_000 }
 /** A new mailbox, a dozen messages and a small document. */
-const LIGHT_DAY: Cost = { rows: 100, bytes: 500_000, retentionDays: 30 }
+const LIGHT_DAY: Cost = { rows: 100, bytes: 500_000 }
 const LIGHT_USER = 4_000
 
 const isGranted = (ledger: Ledger, payer: number, cost: Cost) =>

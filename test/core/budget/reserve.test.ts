@@ -12,7 +12,7 @@ import { Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
 import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 
 /** With the ledger's own row, each draw takes ten rows. */
-const COST = { rows: 9, bytes: 0, retentionDays: 1 }
+const COST = { rows: 9, bytes: 0 }
 
 /** Draws until the ledger refuses, and returns the number of rows granted. */
 function drain(ledger: Ledger, payer: Payer, nowMs = 0): number {

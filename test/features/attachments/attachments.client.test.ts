@@ -8,13 +8,13 @@ import { attachments } from '../../../client/attachments.ts'
 import { orAborted, sleep } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { uploadCost } from '../../../protocol/features/attachments/budget.ts'
+import { uploadCost } from '../../../protocol/features/attachments/cost.ts'
 import { CHUNK_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import { deviceDirectory } from '../../support/clients/users.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
-import { digestOf, storedBytesAt } from './helpers.ts'
+import { chargedBytesAt, digestOf, storedBytesAt } from './helpers.ts'
 
 const photo = new File([randomBytes(2.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
 const video = new Blob([randomBytes(9.5 * CHUNK_BYTES)])
@@ -99,7 +99,7 @@ describe('an attachment', () => {
 
   it('is stored and charged once if the answers to its uploads get lost', async () => {
     const ada = await openClient(edge.url)
-    const before = await storedBytesAt(edge)
+    const before = await chargedBytesAt(edge)
     const realFetch = fetch
     const answered = new Set<string>()
     vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
@@ -115,12 +115,12 @@ describe('an attachment', () => {
     const attachment = await attachments.upload(ada, photo)
 
     expect((await attachments.download(ada, attachment)).size).toBe(photo.size)
-    expect((await storedBytesAt(edge)) - before).toBeLessThan(1.1 * photo.size)
+    expect((await chargedBytesAt(edge)) - before).toBeLessThan(1.1 * photo.size)
   })
 
   it('is charged once for each chunk if copies of its chunks arrive together', async () => {
     const ada = await openClient(edge.url)
-    const before = await storedBytesAt(edge)
+    const before = await chargedBytesAt(edge)
     const realFetch = fetch
     vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
       const repeat = init?.method === 'PUT' ? realFetch(url, init) : undefined
@@ -130,7 +130,7 @@ describe('an attachment', () => {
 
     const attachment = await attachments.upload(ada, video)
 
-    expect((await storedBytesAt(edge)) - before).toBe(uploadCost(video.size).bytes)
+    expect((await chargedBytesAt(edge)) - before).toBe(uploadCost(video.size).bytes)
     const copy = await attachments.download(ada, attachment)
     expect(await digestOf(copy.stream())).toBe(await digestOf(video.stream()))
     await attachments.delete(ada, attachment)
@@ -240,7 +240,7 @@ describe('an attachment', () => {
 
     await expect(attachments.upload(ada, film, { onProgress })).rejects.toMatchObject({
       code: 'quota',
-      hint: 'Raise both USER_BUDGET_SCALE and ATTACHMENT_BUDGET_SCALE at the edge',
+      hint: 'Raise ALLOWANCE_SCALE at the edge',
     })
     expect(onProgress).not.toHaveBeenCalled()
   })
@@ -269,13 +269,13 @@ describe('an attachment', () => {
 
   it('is charged only for the chunks that have arrived', async () => {
     const ada = await openClient(edge.url)
-    const before = await storedBytesAt(edge)
+    const before = await chargedBytesAt(edge)
     const abandoned = new AbortController()
     const options = { signal: abandoned.signal, onProgress: () => abandoned.abort() }
     const film = new Blob([new Uint8Array(40 * CHUNK_BYTES + 1)])
 
     expect(await codeOf(attachments.upload(ada, film, options))).toBe('aborted')
-    expect((await storedBytesAt(edge)) - before).toBeLessThan(30_000)
+    expect((await chargedBytesAt(edge)) - before).toBeLessThan(30_000)
   })
 })
 

@@ -17,7 +17,7 @@ import {
 
 const PHOTO = uploadCost(3_000_000)
 
-function newLedger(scale = 1, USER_BUDGET_SCALE = '1') {
+function newLedger(scale = 1, ALLOWANCE_SCALE = '1') {
   let totals = NO_UPLOADS
 
   /** Uploads photos until one is refused. */
@@ -26,7 +26,7 @@ function newLedger(scale = 1, USER_BUDGET_SCALE = '1') {
       const result = charge(
         totals,
         { payer, cost: PHOTO, remaining: PHOTO, nowMs: day * DAY_MS },
-        readScales({ USER_BUDGET_SCALE }, scale),
+        readScales({ ALLOWANCE_SCALE }, scale),
       )
 
       if (result.kind === 'refused') {

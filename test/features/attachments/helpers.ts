@@ -1,7 +1,7 @@
 // Helpers for the tests of attachments that use a real edge.
 
 import { createHash } from 'node:crypto'
-import { ADMIN_TOKEN } from '../../support/servers/cloud-edge.ts'
+import type { TestEdge } from '../../../cli/test-edge.ts'
 
 export async function digestOf(stream: ReadableStream<Uint8Array>): Promise<string> {
   const hash = createHash('sha256')
@@ -9,10 +9,11 @@ export async function digestOf(stream: ReadableStream<Uint8Array>): Promise<stri
   return hash.digest('hex')
 }
 
-/** Reads the storage that attachments take from the edge's metrics. */
-export async function storedBytesAt({ url }: { readonly url: string }): Promise<number> {
-  const response = await fetch(new URL('/metrics?network=default', url), {
-    headers: { Authorization: `Bearer ${ADMIN_TOKEN}` },
-  })
-  return Number(/^waypost_attachment_bytes\S* (\d+)/m.exec(await response.text())?.[1])
+/** Returns the size of the attachments' databases. */
+export async function storedBytesAt(edge: TestEdge): Promise<number> {
+  return (await edge.meters()).by.storedBytes['ServiceObject#attachment'] ?? 0
+}
+
+export async function chargedBytesAt(edge: TestEdge): Promise<number> {
+  return (await edge.meters()).chargedBytes
 }

@@ -37,7 +37,7 @@ it('streams 100 MB in both directions without holding it in memory', async () =>
   }
 
   await using edge = await startCloudEdge({
-    vars: { ATTACHMENT_BUDGET_SCALE: 3, USER_BUDGET_SCALE: '3' },
+    vars: { ALLOWANCE_SCALE: '3' },
   })
   const ada = await openClient(edge.url)
   await attachments.upload(ada, new Blob(['loads the code']))

@@ -4,7 +4,6 @@ import { beforeEach, expect, it } from 'vitest'
 import type { Attachment, AttachmentTransferOptions } from '../../../client/attachments.ts'
 import type { Waypost } from '../../../client/index.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { type UploadTotals, uploadCost } from '../../../protocol/features/attachments/budget.ts'
 import { CHUNK_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
@@ -264,14 +263,14 @@ it('rejects an upload of which the edge has lost a chunk', async () => {
   expect(await errorCode(upload(fileOf(4)))).toBe('not-found')
 })
 
-/** Delays each charge on its way to the budget, and counts those that are under way together. */
+/** Delays each charge on its way to the ledger, and counts those that are under way together. */
 function delayCharges(delayMs: number) {
   const objects = (team.edge.env as unknown as ServiceEnv).SERVICE_OBJECTS
   const charges = { count: 0, countMax: 0 }
 
   const getByName = (name: string) => ({
     async run(method: string, args: readonly unknown[]) {
-      if (method === 'chargeChunk') {
+      if (method === 'drawForUpload') {
         charges.count += 1
         charges.countMax = Math.max(charges.countMax, charges.count)
         await new Promise<void>((resolve) => team.edge.realm.after(delayMs, resolve))
@@ -287,23 +286,21 @@ function delayCharges(delayMs: number) {
   return charges
 }
 
-function chargedBytes(): number | undefined {
-  const totals = [...team.edge.objects.values()].map(
-    ({ storage }) => storage.kv.get('totals/default') as UploadTotals | undefined,
-  )
-  return totals.find((each) => each !== undefined)?.storedBytes
+function countRows(prefix: string): number {
+  const objects = [...team.edge.objects.values()]
+  return objects.flatMap(({ storage }) => [...storage.kv.list({ prefix })]).length
 }
 
-it('charges several chunks at once if the budget is far away', async () => {
+it('charges several chunks at once if the ledger is far away', async () => {
   const charges = delayCharges(500)
 
   await upload(fileOf(20))
 
   expect(charges.countMax).toBe(WINDOW_CHUNKS_MAX)
-  expect(chargedBytes()).toBe(uploadCost(20 * CHUNK_BYTES).bytes)
+  expect(countRows('chunk/')).toBe(20)
 })
 
-it('credits all chunks of an upload that is deleted while they are being charged', async () => {
+it('leaves nothing of an upload that is deleted while its chunks are being charged', async () => {
   const other = await prepare(1)
   const charges = delayCharges(600)
   const controller = new AbortController()
@@ -320,5 +317,5 @@ it('credits all chunks of an upload that is deleted while they are being charged
   })
   await team.advance(MINUTE)
 
-  expect(chargedBytes()).toBe(uploadCost(other.size).bytes)
+  expect([countRows('chunk/'), countRows('file/')]).toEqual([1, 1])
 })

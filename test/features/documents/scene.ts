@@ -47,7 +47,7 @@ import { Member } from './members.ts'
 export const NAME = 'notes'
 
 /** Several attacks upload more than a user's daily budget. */
-const LARGE_BUDGETS = { BUDGET_SCALE: '1000', USER_BUDGET_SCALE: '1000' }
+const LARGE_BUDGETS = { ALLOWANCE_SCALE: '1000' }
 
 /** Yjs overflows its stack, and may then find its structures inconsistent. */
 const BROKEN_YJS = /Maximum call stack size exceeded|Unexpected case/

@@ -91,7 +91,7 @@ it('drops reports beyond an allowance without a timer, says so, and keeps remova
   // The service reads the size of an allowance when it starts, and other tests need a larger one.
   await health()
   await evictDurableObject(metricsObject())
-  await deployedWith({ USER_BUDGET_SCALE: 1 }, () => report('early', { size: 1 }))
+  await deployedWith({ ALLOWANCE_SCALE: 1 }, () => report('early', { size: 1 }))
   expect(await health()).toMatchObject({ incomplete: false })
 
   // Every report is now sampled, and so counts as seventeen rows.

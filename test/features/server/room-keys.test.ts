@@ -21,7 +21,7 @@ class Backend {
   readonly unreachable = new Set<string>()
   readonly connections = { total: 0, open: 0, peak: 0 }
   readonly safeguarded = new Set<string>()
-  readonly pay = vi.fn(async (_payer: Payer) => {})
+  readonly pay = vi.fn((_payer: Payer) => {})
   restoreId = ''
   nowMs = DAY_MS
   alarmAtMs = Infinity
@@ -50,7 +50,7 @@ class Backend {
         restoreId: this.restoreId,
       },
       nowMs: () => this.nowMs,
-      pay: (payer) => this.pay(payer),
+      runCharged: (task) => task((payer) => this.pay(payer)),
       wakeAt: (atMs) => {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
       },
@@ -406,13 +406,13 @@ it('makes the user who caused a rotation pay for the next key, and nobody else',
 
 it('creates no document and hands out no key if the user cannot pay', async () => {
   const backend = new Backend()
-  backend.pay.mockRejectedValueOnce(new Error('quota'))
+  backend.pay.mockThrowOnce(new Error('quota'))
   await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
   expect(backend.acls.size).toBe(0)
 
   await backend.grant('bob', 'read')
   await backend.keys.revokeEverywhere('bob', 'device-removed')
-  backend.pay.mockRejectedValueOnce(new Error('quota'))
+  backend.pay.mockThrowOnce(new Error('quota'))
   await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
 })
 

@@ -23,8 +23,8 @@ afterAll(async () => {
 
 const open = (identity: string) =>
   openMailPeer(edge.url, { identity: identity.replaceAll(' ', '-'), directory })
-const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
-const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
+const useUpBudget = () => edge.deploy({ vars: { ALLOWANCE_SCALE: '0.0000001' } })
+const restoreBudget = () => edge.deploy({ vars: { ALLOWANCE_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
   'receipts that the edge refuses for lack of budget are sent once it has some again (%s)',

@@ -1,11 +1,9 @@
 // Tests that a real mailbox treats each envelope of a batch as if it had arrived alone, and never
 // stores one ahead of an earlier one.
 
-import { env } from 'cloudflare:workers'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { budgetService } from '../../../protocol/core/edge/budget/budget.ts'
-import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { Account } from '../../../protocol/core/edge/budget/machine.ts'
 import { envelopeCost } from '../../../protocol/mail/cost.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
@@ -101,10 +99,8 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
 it('draws exactly the cost of a batch from the budget, and refunds the envelopes that it does not store', () =>
   deployedWith({ TEST_MAILBOX_MESSAGES_MAX: '4' }, async () => {
     freezeClock()
-    const ledger = budgetService(env as unknown as ServiceEnv, 'default')
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
-    const readBytesToday = async () => (await ledger.usage()).today.bytes
-    const before = await readBytesToday()
+    using draw = vi.spyOn(Account.prototype, 'draw')
     const headers = { 'CF-Connecting-IP': '203.0.113.69' }
 
     for (const { owner, puts } of [first, second]) {
@@ -118,9 +114,11 @@ it('draws exactly the cost of a batch from the budget, and refunds the envelopes
 
       // Separate draws would have added advances. The refund for the first batch pays for the
       // second.
-      expect((await readBytesToday()) - before).toBe(
-        7 * envelopeCost(newEnvelope().length, 0, 0).bytes,
-      )
+      const { bytes } = envelopeCost(newEnvelope().length, 0, {
+        needsHousekeeping: true,
+        pushRows: 0,
+      })
+      expect(draw.mock.results).toMatchObject([{ value: { charged: { bytes: 7 * bytes } } }])
     }
   }))
 

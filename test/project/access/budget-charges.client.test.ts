@@ -1,20 +1,23 @@
-// Checks that budgets charge neither more nor less than what is actually stored. Each test repeats
-// an attack from the security review.
+// Checks that budgets charge neither more nor less than what is actually stored. Most tests
+// repeat an attack from the security review.
 
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
-import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { ADVANCE_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 import { untilTomorrowMs } from '../../../protocol/core/edge/budget/machine.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
+import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { contactPut, newOwner, publicationOf } from '../../mail/support/participants.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { waitOutMidnight } from '../../support/time/midnight.ts'
-import { openMailbox, putEnvelope, request } from './budget-attacks.ts'
+import { ATTACKS, openMailbox, putEnvelope, request } from './budget-attacks.ts'
 
-const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
 let edge: TestEdge
@@ -24,11 +27,9 @@ beforeAll(async () => {
 afterAll(() => edge.close())
 beforeEach(waitOutMidnight)
 
-async function ledger({ url } = edge): Promise<{ rowsToday: number; storedBytes: number }> {
-  return (await (await fetch(`${url}/health`, { headers })).json()).budget
-}
+const chargedRows = async () => (await edge.meters()).chargedRows
 
-it('charges nothing for republishing the same prekeys, and no additional bytes for replacing them with new ones', async () => {
+it('charges nothing for republishing the same prekeys', async () => {
   const [url, owner] = [edge.url, await newOwner()]
   const publish = async (publication: Uint8Array) =>
     expect(
@@ -41,36 +42,63 @@ it('charges nothing for republishing the same prekeys, and no additional bytes f
     await publish(publication)
   }
 
-  const before = await ledger()
+  const before = await chargedRows()
   for (let round = 0; round < 10; round++) {
     await publish(second)
   }
 
-  expect(await ledger()).toEqual(before)
+  expect(await chargedRows()).toBe(before)
+})
 
-  for (let round = 0; round < 5; round++) {
-    for (const publication of [first, second]) {
-      await publish(publication)
-    }
+it('charges about what is written for online mail and its receipts', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-charges-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+
+  const ada = await openMailPeer(edge.url, { identity: 'ada', directory })
+  const bob = await openMailPeer(edge.url, { identity: 'bob', directory })
+  await Promise.all([hasMailbox(ada), hasMailbox(bob)])
+
+  let handledCount = 0
+  ada.mail.on('receipt', ({ state }) => {
+    handledCount += state === 'handled' ? 1 : 0
+  })
+
+  await edge.resetMeters()
+  for (let count = 1; count <= 20; count++) {
+    await ada.mail.send('See you at ten.', { to: bob.id })
+    await expect.poll(() => handledCount).toBe(count)
   }
 
-  expect((await ledger()).storedBytes - before.storedBytes).toBeLessThan(2 * first.length)
+  // The charge includes what is left of the last advances.
+  const meters = await edge.meters()
+  expect(meters.chargedRows).toBeLessThan(1.6 * meters.rowsWritten)
 })
 
-it('stops counting large mail as stored once it is acknowledged', async () => {
-  const [url, owner] = [edge.url, await newOwner()]
-  await openMailbox(url, owner)
-  await putEnvelope(url, owner, 262_144)
-  const before = await ledger()
-  const messages = `${url}/v1/mailboxes/${owner.text}/messages`
-  const [{ id }] = (await request(messages, owner, 'GET')).body.messages
-  await request(`${messages}/${id}`, owner, 'DELETE')
-  await expect.poll(async () => before.storedBytes - (await ledger()).storedBytes).toBe(262_144)
-})
+it.for([1, 1_000])(
+  'stops many small writes at the allowance, if an isolate serves %i requests',
+  async (requestsPerIsolate) => {
+    await using edge = await startCloudEdge({
+      vars: { ALLOWANCE_SCALE: '0.02' },
+      cloud: { latencyMs: 0, isolates: 1, requestsPerIsolate },
+    })
+    const [url, write] = [edge.url, ATTACKS['single provider records']]
+
+    let writeCount = 0
+    while (writeCount < 100 && (await write(url))) {
+      writeCount++
+      await edge.evict()
+    }
+
+    // The address has 120 rows. A write costs seven, and one more if it needs a draw of its own.
+    expect(writeCount).toBeGreaterThanOrEqual(15)
+    expect(writeCount).toBeLessThanOrEqual(17)
+    expect(await write(edge.url), 'another address').toBe(true)
+  },
+)
 
 it('charges for each envelope of a batch, and confirms those that were stored before the budget ran out', async () => {
   await using edge = await startCloudEdge({
-    vars: { BUDGET_SCALE: '0.01' },
+    vars: { ALLOWANCE_SCALE: '0.01' },
     cloud: { latencyMs: 0, isolates: 1 },
   })
   const owner = await newOwner()
@@ -98,15 +126,6 @@ it('charges for each envelope of a batch, and confirms those that were stored be
   )
 })
 
-it('lets the admin correct the stored total', async () => {
-  await openMailbox(edge.url, await newOwner())
-  const body = JSON.stringify({ storedBytes: 1_000 })
-  const response = await fetch(`${edge.url}/network/budget`, { method: 'PUT', headers, body })
-  expect(await response.json()).toEqual({ storedBytes: 1_000 })
-  await edge.evict()
-  expect((await ledger()).storedBytes).toBe(1_000)
-})
-
 it('charges for a replayed list of provider records, because it wakes many shards', async () => {
   const [url, peer] = [edge.url, await newOwner()]
   const keys = Array.from({ length: 64 }, () => random(32))
@@ -116,7 +135,7 @@ it('charges for a replayed list of provider records, because it wakes many shard
     createdMs: Date.now(),
   })
 
-  const before = await ledger()
+  const before = await chargedRows()
   await edge.resetMeters()
 
   for (let round = 0; round < 30; round++) {
@@ -124,12 +143,12 @@ it('charges for a replayed list of provider records, because it wakes many shard
   }
 
   const { objectRequests } = await edge.meters()
-  expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
+  expect((await chargedRows()) - before).toBeGreaterThan(5 * objectRequests)
 })
 
 it('does not write a row per refused message once the metrics allowance of an IP address is used up', async () => {
   await using scarce = await startCloudEdge({
-    vars: { BUDGET_SCALE: '0.01' },
+    vars: { ALLOWANCE_SCALE: '0.01' },
     cloud: { latencyMs: 0 },
   })
 
@@ -180,33 +199,19 @@ it('charges a DHT write five rows, which cover all that it causes except the hou
   await request(`${url}/v1/dht/providers`, peer, 'POST', list)
   await quiet.advance(60_000)
 
-  // The clock advances by more than two hours and may cross midnight UTC, which resets `rowsToday`.
-  // So we add up the increases.
-  let [charged, last] = [0, (await ledger(quiet)).rowsToday]
-  const addCharges = async () => {
-    const { rowsToday } = await ledger(quiet)
-    charged += rowsToday < last ? rowsToday : rowsToday - last
-    last = rowsToday
-  }
-
   await quiet.resetMeters()
 
   for (let round = 0; round < count; round++) {
     await put(60)
-    await addCharges()
     await quiet.advance(5_000)
-    await addCharges()
   }
 
   await quiet.advance(7_200_000)
-  await addCharges()
-  const written = (await quiet.meters()).by.rowsWritten
+  const { by, chargedRows: charged } = await quiet.meters()
+  const written = by.rowsWritten
 
-  // Other metrics rows, such as the history, are bounded separately. The audit and status rows come
-  // from this test's own ledger reads.
-  const own = Object.entries(written).filter(
-    ([label]) => !/#(metrics\.|audit\.|budget\.status)/.test(label),
-  )
+  // Other metrics rows, such as the history, are bounded separately.
+  const own = Object.entries(written).filter(([label]) => !label.includes('#metrics.'))
   const rows = own.reduce((sum, [, each]) => sum + each, 0)
 
   // Each of the sixteen shards has swept once. The fifth row of a sweep is its report.

@@ -39,11 +39,10 @@ const DAY_MS = 86_400_000
 const ALL = { FEATURES: '*', AGREEMENT_ROOMS: '*' }
 const FAST = { latencyMs: 0 }
 
-async function healthOf(edge: TestEdge, headers = {}) {
-  return (await (await fetch(`${edge.url}/health`, { headers })).json()) as {
+async function healthOf(edge: TestEdge) {
+  return (await (await fetch(`${edge.url}/health`)).json()) as {
     status: string
     reason?: string
-    budget: { rowsToday: number; bytesToday: number }
   }
 }
 
@@ -79,18 +78,17 @@ describe('cost estimates for each kind of write', () => {
   // Metrics are reported late, so their rows can be written during any later attack. They are
   // therefore checked in the total.
   it('cover, in total, the rows that the metrics add as well', async () => {
-    const { rowsWritten, rowsToday } = await used()
-    expect(rowsWritten).toBeLessThanOrEqual(rowsToday)
+    const { rowsWritten, chargedRows } = await used()
+    expect(rowsWritten).toBeLessThanOrEqual(chargedRows)
   })
 
   async function used() {
-    const { budget } = await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })
     const meters = await edge.meters()
     const metricsRows = Object.entries(meters.by.rowsWritten)
       .filter(([method]) => method.startsWith('ServiceObject#metrics.'))
       .reduce((sum, [, rows]) => sum + rows, 0)
 
-    return { ...budget, ...meters, metricsRows }
+    return { ...meters, metricsRows }
   }
 
   async function expectPaid(attack: Attack): Promise<void> {
@@ -106,10 +104,10 @@ describe('cost estimates for each kind of write', () => {
 
     const after = await used()
     const growth = (
-      meter: 'rowsToday' | 'rowsWritten' | 'metricsRows' | 'bytesToday' | 'storedBytes',
+      meter: 'chargedRows' | 'rowsWritten' | 'metricsRows' | 'chargedBytes' | 'storedBytes',
     ) => after[meter] - before[meter]
-    expect(growth('rowsWritten') - growth('metricsRows')).toBeLessThanOrEqual(growth('rowsToday'))
-    expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('bytesToday') + 65_536)
+    expect(growth('rowsWritten') - growth('metricsRows')).toBeLessThanOrEqual(growth('chargedRows'))
+    expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('chargedBytes') + 65_536)
   }
 })
 
@@ -179,7 +177,7 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
 })
 
 it('drops the reports of a client that keeps joining rooms, and still counts the other peers after hibernation', async () => {
-  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
+  await using edge = await startCloudEdge({ vars: { ALLOWANCE_SCALE: '0.001' }, cloud: FAST })
   await avoidMidnight(edge)
   const url = edge.urlFrom('203.0.113.7')
   const peers = async () => {
@@ -212,7 +210,10 @@ it('drops the reports of a client that keeps joining rooms, and still counts the
 })
 
 it('refuses writes from an IP address that has exhausted its budget, but still allows rooms, reads and acknowledgements', async () => {
-  await using edge = await startCloudEdge({ vars: { ...ALL, BUDGET_SCALE: '0.05' }, cloud: FAST })
+  await using edge = await startCloudEdge({
+    vars: { ...ALL, ALLOWANCE_SCALE: '0.05' },
+    cloud: FAST,
+  })
   const url = edge.urlFrom('203.0.113.7')
   const owner = await newOwner()
   await openMailbox(url, owner)
@@ -252,7 +253,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
 
 it('gives each user of a closed edge one budget, regardless of the addresses that they use', async () => {
   await using edge = await startCloudEdge({
-    vars: { ...CLOSED, BUDGET_SCALE: '0.001' },
+    vars: { ...CLOSED, ALLOWANCE_SCALE: '0.001' },
     cloud: FAST,
   })
   const put = async (userId: string, address: string) => {
@@ -265,7 +266,7 @@ it('gives each user of a closed edge one budget, regardless of the addresses tha
 })
 
 it("lets a light user join and write after one home's IPv6 range has written all that it can", async () => {
-  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: FAST })
+  await using edge = await startCloudEdge({ vars: { ALLOWANCE_SCALE: '0.01' }, cloud: FAST })
   for (let subnet = 0; subnet < 20; subnet++) {
     const url = edge.urlFrom(`2001:db8:1:${subnet.toString(16)}::1`)
     await exhaust(url, [ATTACKS['single provider records']])
@@ -274,23 +275,6 @@ it("lets a light user join and write after one home's IPv6 range has written all
   const url = edge.urlFrom('2001:db8:1:400::1')
   await openRoom(url, [{}, {}])
   expect(await ATTACKS['single provider records'](url)).toBe(true)
-  expect((await healthOf(edge)).status).toBe('ok')
-})
-
-it('reports an exhausted deployment budget in /health and in the doctor until the next day', async () => {
-  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.002' }, cloud: FAST })
-  for (let address = 0; address < 6; address++) {
-    await ATTACKS['DHT values'](edge.url).then(() => ATTACKS['single provider records'](edge.url))
-  }
-
-  // A few addresses cannot use up the budget, so we lower it to what they have taken.
-  await edge.deploy({ vars: { BUDGET_SCALE: '0.001' } })
-  expect(await healthOf(edge)).toMatchObject({
-    status: 'quota',
-    reason: expect.stringContaining('daily'),
-  })
-  await expect(doctor(edge.url)).rejects.toThrow('out of quota')
-  await edge.advance(DAY_MS)
   expect((await healthOf(edge)).status).toBe('ok')
 })
 

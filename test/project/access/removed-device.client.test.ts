@@ -20,7 +20,7 @@ let edge: TestEdge
 beforeAll(async () => {
   await waitOutMidnight()
   // Leases last ten minutes. The budgets are small, so that a thief uses one up quickly.
-  const vars = { TOKEN_SECRET, BUDGET_SCALE: '0.1', FEATURES: '*' }
+  const vars = { TOKEN_SECRET, ALLOWANCE_SCALE: '0.1', FEATURES: '*' }
   edge = await startCloudEdge({ vars, cloud: { latencyMs: 0 } })
 }, 90_000)
 afterAll(() => edge.close())

@@ -301,7 +301,7 @@ it('closes the silent document of a peer that is banned elsewhere', async () => 
 })
 
 it('recovers although the thief fights back at each step', async () => {
-  await stealPhone({ BUDGET_SCALE: '0.1' })
+  await stealPhone({ ALLOWANCE_SCALE: '0.1' })
   const { sdk } = team
   const { board, copy, stolen } = await shareBoard()
   const diary = await openCopy(laptop, 'diary')

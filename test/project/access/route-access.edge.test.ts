@@ -59,7 +59,6 @@ const POLICY = {
   ],
   admin: [
     'GET /network/audit',
-    'PUT /network/budget',
     'GET /network/blacklist',
     'POST /network/blacklist',
     'DELETE /network/blacklist/:id',

@@ -8,6 +8,7 @@
 // these rules. We follow a reproduction that failed after eight rounds
 // (github.com/danieljvdm/effect-cf/pull/159, 2026-12).
 
+import { type Draw, isGranted } from '../../../protocol/core/edge/budget/machine.ts'
 import type { PlatformOptions } from '../../../protocol/core/testing/controls.ts'
 import {
   CALL_HEADER,
@@ -121,8 +122,12 @@ async function callObject(
 
     const call =
       method === 'fetch' ? fetchObject(stub, callId, args) : stub.invoke(callId, method, args)
-    const answer = await call
+    const answer: unknown = await call
     calleeChain = callee.longestChain
+
+    if (callee.label.startsWith('ServiceObject#ledger.draw')) {
+      countCharge(caller, answer as Draw)
+    }
 
     if (latencyMs > 0) {
       await system.sleep(latencyMs / 2)
@@ -131,6 +136,13 @@ async function callObject(
     return answer
   } finally {
     finish(calleeChain)
+  }
+}
+
+function countCharge({ label }: Invocation, draw: Draw): void {
+  if (isGranted(draw)) {
+    count('chargedRows', label, draw.charged.rows)
+    count('chargedBytes', label, draw.charged.bytes)
   }
 }
 

@@ -25,7 +25,7 @@ const REGISTRATION_BYTES_MAX = 20_000
 /**
  * The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged.
  */
-export const HOP_ENTRY_COST = { rows: 1, bytes: 0, retentionDays: 1 }
+export const HOP_ENTRY_COST = { rows: 1, bytes: 0 }
 
 const layer = s.oneOf(LAYERS)
 const record = s.described(

@@ -9,7 +9,6 @@
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
   ACCESS_KEY_HEADER,
@@ -22,7 +21,7 @@ import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 import {
   ATTACHMENT_ROUTES,
-  checkBudget,
+  checkAllowance,
   putChunk,
   readChunk,
   refuseLostUpload,
@@ -51,10 +50,10 @@ const dryRun = s.described(
  * What restoring an attachment costs in the storage budget. It covers the rows of its header, alarm
  * and listing, and those of detaching it again later.
  */
-const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
+const RESTORE_COST = { rows: 8, bytes: 0 }
 
 /** What it costs to remember that a file was detached before its upload, which would have paid. */
-const EARLY_DETACH_COST = { rows: 2, bytes: 64, retentionDays: ASSUMED_LIFETIME_DAYS }
+const EARLY_DETACH_COST = { rows: 2, bytes: 64 }
 
 export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
   /** Takes the description of a route for plain attachments, and adds the document's parameters. */
@@ -107,7 +106,7 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
   }
 
   if (c.req.query('dryRun') === '1') {
-    return checkBudget(c, requestedAttachment(c))
+    return checkAllowance(c, requestedAttachment(c))
   }
 
   const response = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)

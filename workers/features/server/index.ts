@@ -6,8 +6,11 @@ import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { ATTACHMENT_ID_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import {
+  type AttachmentEntry,
   getAttachment,
-  getAttachmentBudget,
+  getAttachmentIndex,
+  INDEX_PARTS,
+  indexPartOf,
 } from '../../../protocol/features/attachments/service.ts'
 import { BACKEND_SETTINGS } from '../../../protocol/features/server/backend-host.ts'
 import { JOB_BYTES_MAX, USERS_PER_JOB_MAX } from '../../../protocol/features/server/jobs.ts'
@@ -95,10 +98,7 @@ const serverAttachmentRoutes: Routes = {
     body: s.json('The filter, and the `next` of the previous page', Search),
     bytesMax: 8_192,
     responses: { 200: s.json('One page, which may be empty even if more follow', Page) },
-    async handler(c) {
-      const search = getBody(c, Search)
-      return c.json(await getAttachmentBudget(c.env).list(c.get('network'), search))
-    },
+    handler: listAttachments,
   },
   'POST /v1/server/attachments/delete': {
     summary: 'Erase an attachment',
@@ -108,6 +108,25 @@ const serverAttachmentRoutes: Routes = {
     responses: { 200: s.json('The attachment is gone', s.object({})) },
     handler: eraseAttachment,
   },
+}
+
+/** Reads the parts of the index in turn, until one has more than a page. */
+async function listAttachments(c: EdgeContext): Promise<Response> {
+  const { after, ...filter } = getBody(c, Search)
+  const firstPart = after === undefined ? 0 : indexPartOf(after)
+  const attachments: AttachmentEntry[] = []
+
+  for (let part = firstPart; part < INDEX_PARTS; part++) {
+    const index = getAttachmentIndex(c.env, c.get('network'), part)
+    const page = await index.list(part === firstPart ? { ...filter, after } : filter)
+    attachments.push(...page.attachments)
+
+    if (page.next !== undefined) {
+      return c.json({ attachments, next: page.next })
+    }
+  }
+
+  return c.json({ attachments })
 }
 
 async function eraseAttachment(c: EdgeContext): Promise<Response> {

@@ -2,7 +2,6 @@
 // caches them briefly.
 
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { UserEntry } from '../../../protocol/features/users/directory.ts'
 import { ENTRY_CACHE_MS } from '../../../protocol/features/users/limits.ts'
@@ -20,7 +19,7 @@ import { SharedLoads } from '../../core/shared-loads.ts'
  * their shards for backups.
  */
 export function entryCost(bytes: number) {
-  return { rows: 6, bytes: KIB + bytes, retentionDays: ASSUMED_LIFETIME_DAYS }
+  return { rows: 6, bytes: KIB + bytes }
 }
 
 /** Returns the shard that is responsible for `key`, which is usually a user id or a peer id. */

@@ -2,7 +2,7 @@
 // erasing a user and the other calls of the application's server all go through `revokeAccess`.
 
 import type { RoomAccess } from '../../../protocol/core/access/access.ts'
-import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { getLedger } from '../../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../../protocol/core/edge/budget/machine.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -149,9 +149,8 @@ export async function refillReserveAndUnban(
   userId: string,
   refill: Refill,
 ): Promise<void> {
-  const budget = new Budget(c.env, c.get('network'), Date.now)
   const payer = await getUserPayer(c, userId)
-  await budget.refillReserve(payer, refill)
+  await getLedger(c.env, payer).refillReserve(payer, refill)
 
   const entry = await getDirectoryShard(c, userId).entry(userId)
   if (entry !== undefined) {

@@ -221,7 +221,7 @@ const getRoomKeys = oncePer(
     new RoomKeys({
       host: context.host,
       nowMs: wallClockMs,
-      pay: (payer, cost) => context.host.pay(payer, cost),
+      runCharged: (task) => context.host.runCharged(task),
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withAcl: (room, work) =>
         context.withSession(async ({ waypost }) => {

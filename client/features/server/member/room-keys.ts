@@ -15,7 +15,7 @@ import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/error
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../../../protocol/core/edge/budget/limits.ts'
+import type { Charge } from '../../../../protocol/core/edge/budget/budget.ts'
 import { withReserve } from '../../../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../../../protocol/features/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../../../protocol/features/documents/room-key.ts'
@@ -59,8 +59,8 @@ const REREAD_INTERVAL_MS = 10_000
  * and in the backend.
  */
 const COSTS = {
-  room: { rows: 32, bytes: 64 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
-  rotation: { rows: 24, bytes: 32 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
+  room: { rows: 32, bytes: 64 * KIB },
+  rotation: { rows: 24, bytes: 32 * KIB },
 }
 
 /** The user's token is valid, but allows no role in the room. */
@@ -78,7 +78,7 @@ export interface RoomKeyPorts {
   /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
   wakeAt(atMs: number): void
   withAcl<Result>(room: string, work: (acl: RoomAcl) => Promise<Result>): Promise<Result>
-  readonly pay: BackendHost['pay']
+  readonly runCharged: BackendHost['runCharged']
   /** Resolves to the secret from which the users with this role derive their keys. */
   deriveSeed(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
@@ -102,21 +102,9 @@ export class RoomKeys {
    * that this user has caused, are charged to the request's `payer`.
    */
   grant(request: GrantRequest): Promise<RoomKey> {
-    const { room, userId, role, payer } = request
-    return this.#runExclusively(room, async () => {
-      const isNewRoom = this.#records.room(room) === undefined
-      await Promise.all([
-        this.#scheduleAllIfRestored(),
-        isNewRoom ? this.#ports.pay(payer, COSTS.room) : undefined,
-      ])
-
-      // A token need not name a user. Revocations go by user id, so there is nothing to record.
-      if (userId === undefined) {
-        return this.#deriveKey(await this.#ensureCurrentEpoch(request), role)
-      }
-
-      return this.#grantToUser(userId, request, { isPaid: isNewRoom })
-    })
+    return this.#ports.runCharged((charge) =>
+      this.#runExclusively(request.room, () => this.#grant(request, charge)),
+    )
   }
 
   /**
@@ -187,12 +175,20 @@ export class RoomKeys {
     })
   }
 
-  async #grantToUser(
-    userId: string,
-    request: GrantRequest,
-    { isPaid }: { readonly isPaid: boolean },
-  ): Promise<RoomKey> {
-    const { room, role, payer } = request
+  async #grant(request: GrantRequest, charge: Charge): Promise<RoomKey> {
+    const { room, userId, role, payer } = request
+    const isNewRoom = this.#records.room(room) === undefined
+    if (isNewRoom) {
+      charge(payer, COSTS.room)
+    }
+
+    await this.#scheduleAllIfRestored()
+
+    // A token need not name a user. Revocations go by user id, so there is nothing to record.
+    if (userId === undefined) {
+      return this.#deriveKey(await this.#ensureCurrentEpoch(request), role)
+    }
+
     this.#checkRate(userId, room)
 
     // The user may hold a key that allows more than this role does, which must then be rotated.
@@ -200,13 +196,10 @@ export class RoomKeys {
 
     const epoch = await this.#ensureCurrentEpoch(request)
     const holder = this.#records.holder(userId, room)
-    if (!isPaid && owesStorageCharge(holder, epoch.generation)) {
+    if (!isNewRoom && owesStorageCharge(holder, epoch.generation)) {
       // Removing a stolen device rotates the key, and that device may have used up the user's
       // budget. The user must still get the new key, so this may draw on the reserve.
-      await this.#ports.pay(withReserve(payer), COSTS.rotation)
-
-      // A revocation may have arrived while we waited, so we start again.
-      return this.#grantToUser(userId, request, { isPaid: true })
+      charge(withReserve(payer), COSTS.rotation)
     }
 
     this.#recordGrant(userId, room, holder, { generation: epoch.generation, role })

@@ -8,7 +8,6 @@
 // the automatic reply to heartbeats while an offer is pending. Each heartbeat then reaches the
 // shard, which checks for expired offers.
 
-import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
 import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer } from '../../../../protocol/core/edge/budget/payer.ts'
 import { SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
@@ -71,7 +70,7 @@ interface PendingOffer {
  * Each reservation writes three rows: when it is created, when it gets an expiry time, and when it
  * is deleted.
  */
-const RESERVATION_COST = { rows: 3, bytes: 0, retentionDays: 1 }
+const RESERVATION_COST = { rows: 3, bytes: 0 }
 
 /** No attacker can make the edge close a socket for missed heartbeats, or for a new deployment. */
 const UNPROVOKED_REASONS: ReadonlySet<string> = new Set(['vanished', 'edge-changed'])
@@ -99,7 +98,7 @@ export class PeerjsShard extends CompatServer<Bindings> {
   }
 
   async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const budget = new Budget(this.env, networkOfRoom(this.ctx.id.name ?? ''), Date.now, logFailure)
+    const budget = new Budget(this.env, Date.now, logFailure)
     const isPaid = await budget.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''

@@ -1,7 +1,8 @@
 // Says who is charged for a write to storage. That is usually an account, which stands for an IP
 // address or for a user who has logged in.
 
-import { PAYER_ACCOUNTS } from './limits.ts'
+/** Names are hashed to this many accounts, so that even among millions no two are likely to meet. */
+export const PAYER_ACCOUNTS = 2 ** 48
 
 /** The account that is charged for one write, and what that write may draw on. */
 interface ChargedAccount {
@@ -12,7 +13,7 @@ interface ChargedAccount {
 
 /**
  * A `ChargedAccount` as it is stored and sent: the id, plus `RESERVE_OFFSET` if the write may use
- * the reserve. For example, account 7 is 7, or 4103 with its reserve.
+ * the reserve.
  */
 export type PackedAccount = number
 

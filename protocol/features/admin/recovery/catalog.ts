@@ -15,16 +15,10 @@ export const BACKED_UP_STORES: readonly string[] = [
   'MAILBOXES',
   'SHARDS',
   'attachment',
-  'attachment-budget',
+  'attachment-index',
   'blacklist',
   'users',
 ]
-
-/**
- * A restore normally charges what it writes to the edge's main storage budget. These stores have a
- * budget of their own, so they are not charged to the main one.
- */
-export const SEPARATELY_BUDGETED: readonly string[] = ['attachment']
 
 /** The maximum number of objects in one page of the catalog. */
 export const CATALOG_LIST_MAX = 1_000

@@ -49,7 +49,7 @@ describe('a ban', () => {
   })
 
   it('is as prompt if only the banned peer has used up its allowance of visits', async () => {
-    const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.01' } })
+    const team = await startTeam({ vars: { ...OPEN_EDGE, ALLOWANCE_SCALE: '0.01' } })
     for (let visit = 0; visit < 2; visit++) {
       await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
     }
@@ -63,7 +63,7 @@ describe('a ban', () => {
   })
 
   it('takes at most five minutes if everyone has used up their allowance of visits', async () => {
-    const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.005' } })
+    const team = await startTeam({ vars: { ...OPEN_EDGE, ALLOWANCE_SCALE: '0.005' } })
     await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
     const { ada, bob } = await fillRoom(team, 3, DIRECT_GUEST)
 

@@ -17,7 +17,7 @@ const LEFT_OUT = {
     'TUNNEL_INBOXES',
     'hops',
   ],
-  'it describes the running deployment': ['budget', 'catalog', 'drain', 'metrics'],
+  'it describes the running deployment': ['catalog', 'drain', 'ledger', 'metrics'],
   'a restore must not overwrite it': ['audit'],
   'it is a secret, and a new deployment can generate another': ['pass-secret'],
   'it is about open sockets, which a restore does not bring back': ['visits'],

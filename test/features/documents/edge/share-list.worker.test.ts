@@ -20,7 +20,7 @@ it('charges the bytes of a share once, even if it is put twice at the same time'
     async pay(_: unknown, { bytes }: { bytes: number }) {
       chargedBytes += bytes
     },
-    async release(bytes: number) {
+    refund(_: unknown, { bytes }: { bytes: number }) {
       chargedBytes -= bytes
     },
   }
@@ -31,6 +31,5 @@ it('charges the bytes of a share once, even if it is put twice at the same time'
   const put = () => shares.put(share, 'local', { isNewObject: false })
 
   expect(await Promise.all([put(), put()])).toEqual([true, true])
-  shares.delete(document)
-  expect(chargedBytes).toBe(0)
+  expect(chargedBytes).toBe(shares.frames()[0]?.length)
 })

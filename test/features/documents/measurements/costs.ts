@@ -25,7 +25,7 @@ const TYPING_SECONDS = 60
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-costs-'))
 const edge = await startCloudEdge({
-  vars: { TOKEN_SECRET, BUDGET_SCALE: 20, USER_BUDGET_SCALE: 20 },
+  vars: { TOKEN_SECRET, ALLOWANCE_SCALE: 20 },
   cloud: { isolates: 1, requestsPerIsolate: 1e9, latencyMs: 0, plan: 'paid' },
 })
 installClock()

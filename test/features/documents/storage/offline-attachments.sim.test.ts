@@ -20,6 +20,9 @@ import {
 } from '../../../sim/clients/team.ts'
 import { createFile } from '../simulated-file.ts'
 
+/** This allowance pays for a login and a few documents, but not for the file that we attach. */
+const NO_ROOM_FOR_FILES = { ALLOWANCE_SCALE: '0.02' }
+
 let team: Team
 beforeEach(async () => {
   team = await startTeam()
@@ -188,7 +191,7 @@ it('never encrypts other content with the key of an interrupted upload', async (
 })
 
 it('reports a refused file, keeps it, and tries it again', async () => {
-  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
   const { ada, bob } = await openShared()
   expect(await errorCode(ada.attach())).toBe('quota')
 
@@ -205,7 +208,7 @@ it('reports a refused file, keeps it, and tries it again', async () => {
   expect(await errorCode(ada.download(photo))).toBe('none')
   expect(bob.board.doc.getMap().get('photo')).toEqual(photo)
 
-  Object.assign(team.edge.env, { ATTACHMENT_BUDGET_SCALE: '1' })
+  Object.assign(team.edge.env, { ALLOWANCE_SCALE: '1' })
   team.edge.hibernate()
   await team.until(() => ada.board.saved === 'edge', 2 * HOUR)
   expect(ada.board.error).toBeUndefined()
@@ -213,7 +216,7 @@ it('reports a refused file, keeps it, and tries it again', async () => {
 })
 
 it('gives up a refused file when it is detached', async () => {
-  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
   const ada = await open('ada')
   ada.device.goOffline()
   const photo = await ada.attach()
@@ -227,13 +230,13 @@ it('gives up a refused file when it is detached', async () => {
 })
 
 it('gives up a queued file even if the storage budget is used up', async () => {
-  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
   const ada = await open('ada')
   await team.advance(MINUTE)
   ada.device.goOffline()
   const photo = await ada.attach()
 
-  Object.assign(team.edge.env, { BUDGET_SCALE: '0.000001' })
+  Object.assign(team.edge.env, { ALLOWANCE_SCALE: '0.000001' })
   team.edge.hibernate()
   ada.device.goOnline()
   await team.advance(MINUTE)
@@ -243,7 +246,7 @@ it('gives up a queued file even if the storage budget is used up', async () => {
 })
 
 it("keeps a queued file when the user's identity is replaced", async () => {
-  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
   const ada = await open('ada')
   ada.device.goOffline()
   const photo = await ada.attach()
@@ -416,7 +419,7 @@ it('keeps the file of a removed member until it is discarded', async () => {
 })
 
 it('tells the edge about a discarded file whose reference others already have', async () => {
-  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
   const { ada, bob } = await openShared()
   ada.device.goOffline()
   const photo = await ada.attach()
@@ -508,7 +511,7 @@ it('counts the file of another tab, and takes it over, while both are connected'
 })
 
 it('stops reporting a refused file that another tab has detached', async () => {
-  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
   const [ada, other] = [await open('ada'), await open('ada')]
   ada.device.goOffline()
   const photo = await ada.attach()

@@ -2,11 +2,10 @@
 // is damaged.
 
 import { describe, expect, it, vi } from 'vitest'
-import { concat, equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
+import { concat, equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { openEpochs, presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'
-import { KEY_ENVELOPE_BYTES, type LogEntry } from '../../../../protocol/features/documents/entry.ts'
 import {
   documentFrame,
   parseDocumentFrame,
@@ -109,7 +108,7 @@ describe('the ACL', () => {
   })
 })
 
-/** Lets a test see the calls of the budgets' ledger, and answer them in its place. */
+/** Lets a test see the calls of the ledger, and answer them in its place. */
 function interceptLedger(
   team: Team,
   answer: (method: string, args: readonly unknown[]) => unknown,
@@ -119,7 +118,7 @@ function interceptLedger(
 
   services.getByName = (name) => ({
     run: async (method, args) =>
-      (name.endsWith('#budget') && answer(method, args)) || getByName(name).run(method, args),
+      (name.endsWith('#ledger') && answer(method, args)) || getByName(name).run(method, args),
   })
 }
 
@@ -142,36 +141,6 @@ describe('a removal', () => {
     const retained = log.tail.map(({ hash }) => hash)
     expect(await admin.append(await admin.remove(Array(201).fill(slot), retained))).toBe('quota')
     expect(await admin.append(await admin.remove([slot], retained))).toBe('ok')
-  })
-
-  it('releases no storage that nobody has paid for, with or without envelopes', async () => {
-    const { scene, team, ada } = await startScene()
-    const admin = await HostileClient.admit(scene, 'admin', 'admin')
-    await crash(ada)
-
-    for (let count = 0; count < 12; count++) {
-      await admin.append(await admin.invite(await admin.newKeys(), 'read', team.world.nowMs))
-    }
-
-    const invitation = admin.acl.entries.at(-1) as LogEntry
-    const honest = await admin.remove(admin.acl.active.slice(-1))
-
-    let releasedBytes = 0
-    interceptLedger(team, (method, [bytes]) => {
-      releasedBytes += method === 'release' ? Number(bytes) : 0
-    })
-
-    // A new invitation replaces each removed one, so every removal has as many envelopes.
-    for (let round = 0; round < 6; round++) {
-      const ended = new Writer().u16(1).u16(admin.acl.active.at(-1)!.number).done()
-      const body = concat([ended, honest.body.slice(ended.length)])
-      const envelopes = round % 2 === 0 ? honest.envelopes : []
-
-      expect(await admin.append(await admin.sign('remove', body, { envelopes }))).toBe('ok')
-      expect(await admin.append(await admin.sign('invite', invitation.body))).toBe('ok')
-    }
-
-    expect(releasedBytes).toBeLessThanOrEqual(KEY_ENVELOPE_BYTES)
   })
 
   it('preserves the edits that the edge acknowledged while it was on its way', async () => {

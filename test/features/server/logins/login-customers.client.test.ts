@@ -123,7 +123,7 @@ it('creates no object for a network that no token names', async () => {
     'not-allowed',
   )
 
-  const ofWholeEdge = /^ServiceObject#(budget|drain|metrics)\./
+  const ofWholeEdge = /^ServiceObject#(ledger|drain|metrics)\./
   const calls = Object.keys((await edge.meters()).by.calls)
   expect(calls.filter((call) => !ofWholeEdge.test(call))).toEqual([])
   expect((await fetch(`${edge.url}/network/topology?network=invented`)).status).toBe(401)
@@ -254,66 +254,24 @@ it('backs up networks that are not listed', async () => {
 })
 
 describe('budgets', () => {
-  /** Has one new user after another spend all they can, until a new one can spend nothing. */
-  async function exhaust(network: string, spend: (user: ReadyWaypost) => Promise<string>) {
-    for (let count = 0; count < 30; count++) {
-      const user = await enterAsUser(network, `user-${count}`)
-      if ((await spend(user)) === 'quota') {
-        return
-      }
-
-      while ((await spend(user)) === 'none') {}
+  it('are separate for each user, and for the same user id in two networks', async () => {
+    async function writeAs(network: string, userId: string) {
+      const dht = await openDht(await enterAsUser(network, userId)).ready
+      return codeOf(dht.put(crypto.getRandomValues(new Uint8Array(10))))
     }
 
-    throw new Error(`the budget of ${network} did not run out`)
-  }
-
-  /** Returns what happens if the user tries to spend more. */
-  const tryAs = async (
-    network: string,
-    userId: string,
-    spend: (user: ReadyWaypost) => Promise<string>,
-  ) => spend(await enterAsUser(network, userId))
-
-  it('of attachments are separate, and a larger one serves more users instead of the same ones', async () => {
-    const upload = (user: ReadyWaypost) => codeOf(attachments.upload(user, new Blob(['x'])))
-    await exhaust('globex', upload)
-    expect(await tryAs('acme', 'user-0', upload)).toBe('none')
-
-    const metrics = await (await fetch(`${edge.url}/metrics?network=acme`, AS_ADMIN)).text()
-    expect(metrics).toMatch(/^waypost_attachment_fullest_bytes.*network="globex"/m)
-
-    await edge.deploy({ vars: { ATTACHMENT_BUDGET_SCALE: 3 } })
-    expect(await tryAs('globex', 'user-0', upload)).toBe('quota')
-    expect(await tryAs('globex', 'newcomer', upload)).toBe('none')
-  }, 90_000)
-
-  it('of writes are separate, and the health check names the network that has run out', async () => {
-    const write = async (user: ReadyWaypost) =>
-      codeOf((await openDht(user).ready).put(crypto.getRandomValues(new Uint8Array(10))))
-
     // This is one write for each user.
-    await edge.deploy({ vars: { BUDGET_SCALE: '0.00125' } })
-    await exhaust('initech', write)
-    expect(await tryAs('umbrella', 'user-0', write)).toBe('none')
+    await edge.deploy({ vars: { ALLOWANCE_SCALE: '0.00125' } })
+    expect(await writeAs('initech', 'user-0')).toBe('none')
+    expect(await writeAs('initech', 'user-0')).toBe('quota')
 
-    const health = await getJson('/health', AS_ADMIN)
-    expect(health).toMatchObject({ status: 'ok', budget: { lowNetworks: ['initech'] } })
-    expect(health.warning).toContain('1 network')
-
-    const rowsOf = async (network: string) =>
-      (await getJson(`/health?network=${network}`, AS_ADMIN)).budget.rowsToday
-    expect(await rowsOf('initech')).toBeGreaterThan(await rowsOf('umbrella'))
-    expect(await rowsOf('hooli')).toBe(0)
-
-    await edge.deploy({ vars: { BUDGET_SCALE: '1', USER_BUDGET_SCALE: '0.00125' } })
-    expect(await tryAs('initech', 'user-0', write)).toBe('quota')
-    expect(await tryAs('initech', 'newcomer', write)).toBe('none')
-    expect((await getJson('/health', AS_ADMIN)).warning).toBeUndefined()
+    expect(await writeAs('initech', 'newcomer')).toBe('none')
+    expect(await writeAs('umbrella', 'user-0')).toBe('none')
+    expect(await getJson('/health', AS_ADMIN)).toMatchObject({ status: 'ok' })
   })
 
-  it('are shared on an open edge, where strangers can invent networks', async () => {
-    const vars = { TOKEN_SECRET: null, NETWORKS: '*', USER_BUDGET_SCALE: '0.00125' }
+  it('of an address cover all networks of an open edge, where strangers can invent them', async () => {
+    const vars = { TOKEN_SECRET: null, NETWORKS: '*', ALLOWANCE_SCALE: '0.00125' }
     await edge.deploy({ vars })
     const url = edge.urlFrom('203.0.113.7')
     async function writeIn(network: string) {

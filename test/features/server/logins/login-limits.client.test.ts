@@ -18,7 +18,7 @@ import { Browser } from './login-app.ts'
 
 const vars = {
   TOKEN_SECRET,
-  BUDGET_SCALE: '0.1',
+  ALLOWANCE_SCALE: '0.1',
   TEST_RATE_LIMIT_LOCAL: 'true',
   RATE_ADDRESS_PER_SECOND: '0',
   TEST_RATE_PEER_PER_SECOND: '0',
