@@ -14,6 +14,8 @@ export interface AppOptions {
   readonly user: string
   readonly room: string
   readonly token: string | undefined
+  /** The secret from which a logged-in user's identity is derived. */
+  readonly secret: string | undefined
   readonly relayOnly: boolean
 }
 
@@ -29,7 +31,14 @@ const PROFILE_BYTES = 1_000
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-function connect({ edge, token, relayOnly }: AppOptions, more: { identity?: string } = {}) {
+function identityOf({ user, secret }: AppOptions) {
+  return secret === undefined ? user : { name: user, secret: async () => secret }
+}
+
+function connect(
+  { edge, token, relayOnly }: AppOptions,
+  more: { identity?: ReturnType<typeof identityOf> } = {},
+) {
   return createClient({ edge, relayOnly, ...(token && { token: () => token }), ...more }).ready
 }
 
@@ -56,8 +65,9 @@ const APPS = {
   },
 
   async document(options: AppOptions) {
-    const waypost = await connect(options, { identity: options.user })
-    const notes = await openDocument(waypost.room(options.room, { password: PASSWORD })).ready
+    const waypost = await connect(options, { identity: identityOf(options) })
+    const room = waypost.room(options.room, options.secret ? {} : { password: PASSWORD })
+    const notes = await openDocument(room).ready
     const text = notes.doc.getText()
     const awareness = getAwareness(notes)
     awareness.setLocalStateField('user', { name: options.user })
@@ -77,7 +87,7 @@ const APPS = {
   },
 
   async mail(options: AppOptions) {
-    const waypost = await connect(options, { identity: options.user })
+    const waypost = await connect(options, { identity: identityOf(options) })
     const channel = openMail(waypost).channel('dm')
     const received: unknown[] = []
     channel.on('message', (message) => void received.push(message))

@@ -10,11 +10,12 @@ import type { Apps } from '../../bench/pages/cost.ts'
 import { newSecret } from '../../cli/dev-vars.ts'
 import { type EdgeBuild, packagedBuild } from '../../cli/local-edge/edge-build.ts'
 import { type MiniflareEdge, startMiniflareEdge } from '../../cli/local-edge/miniflare-edge.ts'
-import { createToken } from '../../client/core/login/create-token.ts'
+import { createIdentitySecret, createToken } from '../../client/core/login/create-token.ts'
 import { dist, root } from '../paths.ts'
 import { workerBundle } from '../source-edge.ts'
 
 const TOKEN_SECRET = newSecret()
+const IDENTITY_SECRET = newSecret()
 const ADMIN_TOKEN = newSecret()
 /** At the usual rate, looking for objects to hibernate would take most of a run's CPU time. */
 const TICK_MS = 1_000
@@ -22,7 +23,7 @@ const SHARED_ADDRESS = '203.0.113.7'
 
 export interface Setup {
   /** What is deployed. The default is an open edge. */
-  readonly server?: 'tokens' | 'hook' | 'hook-with-expiry' | 'partyserver'
+  readonly server?: 'tokens' | 'logins' | 'hook' | 'hook-with-expiry' | 'partyserver'
   readonly relayOnly?: boolean
   /** By default, each user has an IP address of their own. */
   readonly sharesAddress?: boolean
@@ -56,6 +57,7 @@ export class Deployment implements AsyncDisposable {
       PASS_SECRET: newSecret(),
       ICE_SERVERS: '[]',
       ...(setup.server === 'tokens' && { TOKEN_SECRET }),
+      ...(setup.server === 'logins' && { TOKEN_SECRET, IDENTITY_SECRET }),
     }
     const options = { cloud: true, vars, build: await buildServer(setup) }
 
@@ -73,7 +75,8 @@ export class Deployment implements AsyncDisposable {
 
     await page.goto(this.stage.pageUrl)
     const token = await this.#tokenOf(user)
-    const options = { app: app as keyof Apps, edge: edgeUrl, user, room, relayOnly, token }
+    const secret = await this.#secretOf(user)
+    const options = { app: app as keyof Apps, edge: edgeUrl, user, room, relayOnly, token, secret }
     const tab = await page.evaluateHandle(async (given) => costApps[given.app](given), options)
     return tab as Tab<App>
   }
@@ -85,20 +88,9 @@ export class Deployment implements AsyncDisposable {
     }
   }
 
-  /** Returns the rows that the budget has been charged today. The meters count this request too. */
+  /** Returns the rows that the allowances have been charged since the meters were reset. */
   async chargedRows(): Promise<number> {
-    if (this.setup.server === 'partyserver') {
-      return 0
-    }
-
-    const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
-    const response = await fetch(`${this.edge.gateway.newUrl()}/health`, { headers })
-    const { budget, reason } = await response.json()
-    if (budget === undefined) {
-      throw new Error(`The health check answered with status ${response.status}: ${reason}.`)
-    }
-
-    return budget.rowsToday
+    return (await this.edge.controls.meters()).chargedRows
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -111,7 +103,13 @@ export class Deployment implements AsyncDisposable {
 
   async #tokenOf(userId: string): Promise<string | undefined> {
     const { server } = this.setup
-    return server === 'tokens' ? createToken(TOKEN_SECRET, { userId }) : server && userId
+    const hasTokens = server === 'tokens' || server === 'logins'
+    return hasTokens ? createToken(TOKEN_SECRET, { userId }) : server && userId
+  }
+
+  async #secretOf(userId: string): Promise<string | undefined> {
+    const user = { network: 'default', userId, version: 1 }
+    return this.setup.server === 'logins' ? createIdentitySecret(IDENTITY_SECRET, user) : undefined
   }
 }
 
@@ -128,7 +126,7 @@ export default edge({ authorize: ({ token }) => ({ userId: token, expiresAt: ${e
 
 async function buildServer({ server }: Setup): Promise<EdgeBuild> {
   const packaged = packagedBuild()
-  if (server === undefined || server === 'tokens') {
+  if (server === undefined || server === 'tokens' || server === 'logins') {
     return packaged
   }
 

@@ -1,12 +1,8 @@
 // Turns measurements into the generated sections of docs/cost.md and of the pages that quote it.
 
-import {
-  NETWORK_BUDGET,
-  PAYER_BUDGET,
-  type Scales,
-} from '../../protocol/core/edge/budget/limits.ts'
-import { isGranted, Ledger, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import { DAILY_ALLOWANCE, LEDGER_OBJECTS } from '../../protocol/core/edge/budget/limits.ts'
 import { FREE_PLAN, type Usage } from '../../protocol/core/testing/ledger.ts'
+import { SHARDS } from '../../protocol/features/users/shards.ts'
 import { sharedIntervalMs } from '../../protocol/rooms/membership/pacing.ts'
 import type { Measurement, Scenario, ScenarioName } from './scenarios.ts'
 
@@ -29,8 +25,6 @@ const METERS = [
 const USERS = 1_000
 const HOURS_PER_USER = 2
 const CLASS_SIZE = 50
-/** The low end of what we assume that one object sustains, if each call writes. */
-const OBJECT_CALLS_PER_SECOND = 200
 
 /** The object requests that a socket message and a ping count as. */
 interface Counting {
@@ -56,26 +50,22 @@ function table(titles: readonly string[], rows: readonly (readonly string[])[]):
 
 /** Returns the text for each `<!-- cost NAME -->` in the docs. */
 export function sections(results: Results, visitMinutes: number): Record<string, string> {
-  const { chat, partyserver, relayed, document, typist, mail, dht } = results
+  const { chat, partyserver, relayed, document, mail } = results
+  const ofClosedEdge = [results.tokens, results['document-logins'], results['mail-logins']]
   const withUnit = (...units: Result['unit'][]) =>
     Object.values(results).filter(({ unit }) => units.includes(unit))
 
   return {
     summary: summary([chat, partyserver, relayed, document, mail]),
     date: `Measured on ${new Date().toISOString().slice(0, 10)}, with visits of ${visitMinutes} minutes.`,
-    users: dailyUsers(withUnit('user-hour'), [
-      document,
-      typist,
-      mail,
-      results['mail-offline'],
-      dht,
-    ]),
+    users: dailyUsers(withUnit('user-hour')),
     meters: meterTable(withUnit('user-hour', 'user', 'hour', 'day')),
     tabs: idleTabs(withUnit('tab-day')),
-    class: `At one address, the budget lasts about ${typingTime(results.class, 1, 1)} for one typist, but ${typingTime(results.class, CLASS_SIZE, 1)} for a class of ${CLASS_SIZE} who each write their own document.`,
+    class: `At one address, the budget lasts about ${typingTime(results.class, 1)} for one typist, but ${typingTime(results.class, CLASS_SIZE)} for a class of ${CLASS_SIZE} who each write their own document.`,
     typing: typingTable(results.class),
     cursors: cursorTable(),
-    ceilings: ceilings([chat, document, typist, mail]),
+    load: sharedLoad(ofClosedEdge),
+    bill: largeBill(ofClosedEdge),
   }
 }
 
@@ -98,14 +88,18 @@ function usersInFreePlan(result: Result, counting: Counting): string {
   return formatCount(unitsInFreePlan(result, counting) / HOURS_PER_USER)
 }
 
-function monthlyPrice(result: Result): string {
+function monthlyDollars(result: Result, userHoursPerDay: number): number {
   let dollars = PLAN_DOLLARS
   for (const { name, included, perMillion } of METERS) {
-    const used = 30 * USERS * HOURS_PER_USER * perUnit(result, name)
+    const used = 30 * userHoursPerDay * perUnit(result, name)
     dollars += (Math.max(0, used - included) / 1e6) * perMillion
   }
 
-  return `$${dollars.toFixed(2)} a month`
+  return dollars
+}
+
+function monthlyPrice(result: Result): string {
+  return `$${monthlyDollars(result, USERS * HOURS_PER_USER).toFixed(2)} a month`
 }
 
 const USERS_TITLE = `Daily users ${AS_BILLED.title}`
@@ -122,17 +116,24 @@ function summary(results: readonly Result[]): string {
   return table(['App', USERS_TITLE, EACH_MESSAGE.title, PRICE_TITLE], rows)
 }
 
-/** Only the `storing` scenarios stop when the budget is used up. */
-function dailyUsers(results: readonly Result[], storing: readonly Result[]): string {
-  const usersInBudget = ({ units, chargedRows }: Result) =>
-    (NETWORK_BUDGET.rows * units) / chargedRows / HOURS_PER_USER
+/** Returns the share of a user's daily rows or bytes that the scenario takes, whichever is larger. */
+function allowanceUsed({ meters, units }: Result): string {
+  const share = Math.max(
+    meters.chargedRows / DAILY_ALLOWANCE.rows,
+    meters.chargedBytes / DAILY_ALLOWANCE.bytes,
+  )
+
+  return `${roughly((100 * share * HOURS_PER_USER) / units)}%`
+}
+
+function dailyUsers(results: readonly Result[]): string {
   const rows = results.map((result) => [
     result.title,
     ...COUNTINGS.map((counting) => usersInFreePlan(result, counting)),
-    formatCount(storing.includes(result) ? usersInBudget(result) : Infinity),
+    allowanceUsed(result),
     monthlyPrice(result),
   ])
-  const limits = [USERS_TITLE, EACH_MESSAGE.title, EACH_PING.title, 'In the default budget']
+  const limits = [USERS_TITLE, EACH_MESSAGE.title, EACH_PING.title, "Of a user's allowance"]
 
   return table(['Scenario', ...limits, PRICE_TITLE], rows)
 }
@@ -162,28 +163,15 @@ function idleTabs(results: readonly Result[]): string {
   return table(['What is open', 'Object requests a day', 'Rows written a day', ...limits], rows)
 }
 
-// ---- typing, cursors and ceilings ---------------------------------------------------------------
+// ---- typing and cursors -------------------------------------------------------------------------
 
 function formatHours(hours: number): string {
   return hours < 2 ? `${roughly(60 * hours)} minutes` : `${roughly(hours)} hours`
 }
 
-/** Budgets shrink as the network's runs out, so we let a real ledger say where they end. */
-function rowsUntilQuota(payers: number, scales: Scales): number {
-  const ledger = new Ledger(scales)
-  const cost = { rows: 1, bytes: 0 }
-
-  let payer = 0
-  while (isGranted(ledger.draw(payer, cost, NOTHING, 0))) {
-    payer = (payer + 1) % payers
-  }
-
-  return ledger.usage(0).today.rows
-}
-
-function typingTime(result: Result, typists: number, payers: number, scale = 1): string {
+function typingTime(result: Result, typists: number, scale = 1): string {
   const { chargedRows, units, openingRows = 0 } = result
-  const rowsEach = rowsUntilQuota(payers, { network: scale, payer: scale }) / typists
+  const rowsEach = (scale * DAILY_ALLOWANCE.rows) / typists
 
   return formatHours((rowsEach - openingRows) / (chargedRows / units))
 }
@@ -192,17 +180,13 @@ function typingTable(result: Result): string {
   const { chargedRows, units, openingRows = 0 } = result
   const scale = 10
   const rows = [
-    ['One typist', typingTime(result, 1, 1)],
-    [`A class of ${CLASS_SIZE} at one address, without logins`, typingTime(result, CLASS_SIZE, 1)],
-    [
-      `The same, with \`USER_BUDGET_SCALE\` and \`BUDGET_SCALE\` at ${scale}`,
-      typingTime(result, CLASS_SIZE, 1, scale),
-    ],
-    [`A class of ${CLASS_SIZE} with logins`, typingTime(result, CLASS_SIZE, CLASS_SIZE)],
+    ['One typist, or any number with logins', typingTime(result, 1)],
+    [`A class of ${CLASS_SIZE} at one address, without logins`, typingTime(result, CLASS_SIZE)],
+    [`The same, with \`ALLOWANCE_SCALE\` at ${scale}`, typingTime(result, CLASS_SIZE, scale)],
   ]
 
   return [
-    `A newcomer's first document is charged about ${roughly(openingRows)} rows, and an hour of typing ${roughly(chargedRows / units)}. An address or a user has ${format(PAYER_BUDGET.rows)} a day, and a network ${format(NETWORK_BUDGET.rows)}.`,
+    `A newcomer's first document is charged about ${roughly(openingRows)} rows, and an hour of typing ${roughly(chargedRows / units)}. An address or a user has ${format(DAILY_ALLOWANCE.rows)} a day.`,
     table(['Who types, each in their own document', "The day's budget lasts"], rows),
   ].join('\n\n')
 }
@@ -228,22 +212,52 @@ function cursorTable(): string {
   )
 }
 
-function ceilings(results: readonly Result[]): string {
-  const usersAtOnce = ({ meters, units }: Result, service: string) => {
-    const calls = Object.entries(meters.by.calls)
-      .filter(([label]) => label.startsWith(`ServiceObject#${service}.`))
-      .reduce((sum, [, count]) => sum + count, 0)
+// ---- a million users at once --------------------------------------------------------------------
 
-    return calls === 0 ? 'no limit' : roughly((3_600 * OBJECT_CALLS_PER_SECOND * units) / calls)
-  }
+const USERS_AT_ONCE = 1_000_000
+
+/** The objects that serve many users, by the label of their calls in the meters. */
+const SHARED_OBJECTS = [
+  { title: 'The ledger', label: 'ServiceObject#ledger.', count: LEDGER_OBJECTS },
+  { title: 'The directory', label: 'ServiceObject#users.', count: SHARDS },
+  { title: 'The blacklist', label: 'ServiceObject#blacklist.', count: 1 },
+  { title: 'The metrics', label: 'ServiceObject#metrics.', count: 1 },
+  { title: 'The backend', label: 'BackendMember.', count: 1 },
+  { title: 'The backup catalog', label: 'ServiceObject#catalog.', count: 1 },
+]
+
+/** Each cell has the calls for one user-hour, and the calls a second that one object then gets. */
+function sharedLoad(results: readonly Result[]): string {
+  const rows = SHARED_OBJECTS.map(({ title, label, count }) => {
+    const cells = results.map(({ meters, units }) => {
+      const calls = Object.entries(meters.by.calls).filter(([name]) => name.startsWith(label))
+      const perUserHour = calls.reduce((sum, [, amount]) => sum + amount, 0) / units
+      const perSecond = (USERS_AT_ONCE * perUserHour) / 3_600 / count
+
+      return `${roughly(perUserHour)} → ${roughly(perSecond)}`
+    })
+
+    return [title, count.toLocaleString('en-US'), ...cells]
+  })
+
+  return table(['Shared by many users', 'Objects', ...results.map(({ title }) => title)], rows)
+}
+
+function largeBill(results: readonly Result[]): string {
+  const rows = results.map((result) => [
+    result.title,
+    ...[HOURS_PER_USER, 24].map(
+      (hours) => `$${roughly(monthlyDollars(result, hours * USERS_AT_ONCE))}`,
+    ),
+  ])
 
   return table(
     [
-      `Users at once, at ${OBJECT_CALLS_PER_SECOND} calls a second`,
-      "A network's budget",
-      "The edge's metrics",
+      'A month of',
+      `A million users for ${HOURS_PER_USER} hours a day`,
+      'A million around the clock',
     ],
-    results.map((each) => [each.title, usersAtOnce(each, 'budget'), usersAtOnce(each, 'metrics')]),
+    rows,
   )
 }
 

@@ -27,13 +27,13 @@ const WIND_DOWN_MS = 600_000
 export const IDLE_WATCH_PER_VISIT = 30 / 24
 /** We measure this many pupils of a class, since each costs the same. */
 const PUPILS = 3
-const BUDGET_POLL_MS = 10_000
+const CHARGES_POLL_MS = 10_000
 /** Enough for most of the DHT's shards to have created their tables. */
 const EARLIER_PUBLICATIONS = 30
 
 export interface Measurement {
   readonly meters: Meters
-  /** The rows that Waypost's own budget was charged. */
+  /** The rows that the users' allowances were charged. */
   readonly chargedRows: number
   /** The amount of usage that was measured, in the scenario's unit (such as user-hours). */
   readonly units: number
@@ -80,14 +80,13 @@ async function measure(
   work: () => Promise<unknown>,
 ): Promise<Measurement> {
   const { controls } = deployment.edge
-  const chargedBefore = await deployment.chargedRows()
   await sleep(REST_MS)
 
   await controls.resetMeters()
   await work()
   const meters = await controls.meters()
 
-  return { meters, units, chargedRows: (await deployment.chargedRows()) - chargedBefore }
+  return { meters, units, chargedRows: meters.chargedRows }
 }
 
 /** The edge's clock jumps only while no client is there to notice. */
@@ -298,9 +297,9 @@ async function watchSpending(deployment: Deployment, openingRows: number) {
   let spent = { rows: openingRows, afterMs: 0 }
   let rows = openingRows
 
-  while (Date.now() + BUDGET_POLL_MS < startMs + deployment.stage.visitMs) {
+  while (Date.now() + CHARGES_POLL_MS < startMs + deployment.stage.visitMs) {
     const afterMs = Date.now() - startMs
-    await sleep(BUDGET_POLL_MS)
+    await sleep(CHARGES_POLL_MS)
 
     const rowsNow = await deployment.chargedRows()
     if (rowsNow > rows) {
@@ -392,8 +391,14 @@ export const SCENARIOS = {
   }),
   'chat-ten': visit('A chat of ten', (deployment) => chat(deployment, 10)),
   document: visit('A document of two', (deployment) => typing(deployment, 2)),
+  'document-logins': visit(
+    'A document of two, with logins',
+    (deployment) => typing(deployment, 2),
+    { server: 'logins' },
+  ),
   typist: visit('A lone typist', (deployment) => typing(deployment, 1)),
   mail: visit('Mail between online users', onlineMail),
+  'mail-logins': visit('Mail between online users, with logins', onlineMail, { server: 'logins' }),
   'mail-offline': visit('Mail to offline users', offlineMail),
   topic: visit('An idle topic', topic),
   dht: visit('The DHT', dht),

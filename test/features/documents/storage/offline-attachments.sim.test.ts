@@ -20,8 +20,9 @@ import {
 } from '../../../sim/clients/team.ts'
 import { createFile } from '../simulated-file.ts'
 
-/** This allowance pays for a login and a few documents, but not for the file that we attach. */
-const NO_ROOM_FOR_FILES = { ALLOWANCE_SCALE: '0.02' }
+/** This allowance pays for a login and a few documents, but not for `tooLargeFile()`. */
+const SMALL_ALLOWANCE = { ALLOWANCE_SCALE: '0.05' }
+const tooLargeFile = () => createFile(3_000_000)
 
 let team: Team
 beforeEach(async () => {
@@ -191,12 +192,12 @@ it('never encrypts other content with the key of an interrupted upload', async (
 })
 
 it('reports a refused file, keeps it, and tries it again', async () => {
-  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const { ada, bob } = await openShared()
-  expect(await errorCode(ada.attach())).toBe('quota')
+  expect(await errorCode(ada.attach(tooLargeFile()))).toBe('quota')
 
   ada.device.goOffline()
-  const photo = await ada.attach()
+  const photo = await ada.attach(tooLargeFile())
   const reported: unknown[] = []
   ada.board.on('status', ({ error }) => reported.push(error?.attachmentId))
   ada.device.goOnline()
@@ -216,10 +217,10 @@ it('reports a refused file, keeps it, and tries it again', async () => {
 })
 
 it('gives up a refused file when it is detached', async () => {
-  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const ada = await open('ada')
   ada.device.goOffline()
-  const photo = await ada.attach()
+  const photo = await ada.attach(tooLargeFile())
   ada.device.goOnline()
   await team.advance(MINUTE)
 
@@ -230,11 +231,11 @@ it('gives up a refused file when it is detached', async () => {
 })
 
 it('gives up a queued file even if the storage budget is used up', async () => {
-  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const ada = await open('ada')
   await team.advance(MINUTE)
   ada.device.goOffline()
-  const photo = await ada.attach()
+  const photo = await ada.attach(tooLargeFile())
 
   Object.assign(team.edge.env, { ALLOWANCE_SCALE: '0.000001' })
   team.edge.hibernate()
@@ -246,10 +247,10 @@ it('gives up a queued file even if the storage budget is used up', async () => {
 })
 
 it("keeps a queued file when the user's identity is replaced", async () => {
-  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const ada = await open('ada')
   ada.device.goOffline()
-  const photo = await ada.attach()
+  const photo = await ada.attach(tooLargeFile())
   ada.device.goOnline()
   await team.advance(MINUTE)
 
@@ -419,10 +420,10 @@ it('keeps the file of a removed member until it is discarded', async () => {
 })
 
 it('tells the edge about a discarded file whose reference others already have', async () => {
-  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const { ada, bob } = await openShared()
   ada.device.goOffline()
-  const photo = await ada.attach()
+  const photo = await ada.attach(tooLargeFile())
   ada.device.goOnline()
   await team.advance(MINUTE)
   expect(bob.board.doc.getMap().get('photo')).toEqual(photo)
@@ -511,10 +512,10 @@ it('counts the file of another tab, and takes it over, while both are connected'
 })
 
 it('stops reporting a refused file that another tab has detached', async () => {
-  team = await startTeam({ vars: NO_ROOM_FOR_FILES })
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const [ada, other] = [await open('ada'), await open('ada')]
   ada.device.goOffline()
-  const photo = await ada.attach()
+  const photo = await ada.attach(tooLargeFile())
   ada.device.goOnline()
   await team.advance(MINUTE)
   expect(other.board.error?.code).toBe('quota')
