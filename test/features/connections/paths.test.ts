@@ -101,8 +101,29 @@ describe('the choice of a path', () => {
     expect(pair.delivered).toEqual(['direct'])
   })
 
-  it('pings the relay every 30 s while in use, and never for an occasional message', () => {
-    const pair = new LinkedPair(60, 100)
+  it('does not ping the relay while the direct path is good, even if its delay varies', () => {
+    const pair = new LinkedPair(40, 20)
+    const pings = countRelayed(pair)
+
+    for (let period = 0; period < 60; period++) {
+      pair.roundTripMs.direct = period % 2 === 0 ? 70 : 20
+      pair.chat(2_000)
+    }
+    expect(pings()).toBe(0)
+
+    pair.roundTripMs.direct = 300
+    expect(pair.chat(4_000)).toEqual(['direct', 'relay'])
+  })
+
+  it('leaves a slow direct path when the relay has become faster', () => {
+    const pair = new LinkedPair(300, 400)
+    pair.roundTripMs.relay = 100
+
+    expect(pair.chat(2 * COMPARE_EVERY_MS)).toEqual(['direct', 'relay'])
+  })
+
+  it('compares a slow direct path every 30 s while in use, and never for an occasional message', () => {
+    const pair = new LinkedPair(200, 250)
     const pings = countRelayed(pair)
 
     for (let message = 0; message < 10; message++) {

@@ -1,7 +1,7 @@
 // Chooses between a working direct path and the relay, by round-trip time, packet loss and price.
 // To compare the paths, a link pings both at the same moment, so that a busy page delays both
 // equally. Pings on the relay cost money, so a link sends none while it is nearly idle, or while
-// the direct path is so fast that the relay cannot be better. See README.md.
+// the direct path that it has chosen is good. See README.md.
 
 import type { PathName } from '../../../core/base/traffic.ts'
 import { KIB, LONG_AGO, NEVER } from '../../../core/base/units.ts'
@@ -20,6 +20,12 @@ const HYSTERESIS_MS = 10
 const MIN_GAIN_FRACTION = 0.2
 /** The unused path must win this many comparisons in a row before the link switches to it. */
 const SWITCH_WINS = 3
+
+/**
+ * A direct path is good while its round trip, with twice its jitter, stays within this time. The
+ * little that the relay could then gain is not worth pinging it for as long as the link lives.
+ */
+const GOOD_DIRECT_MS = 150
 
 /** The interval between comparisons until the first choice, and while the unused path wins. */
 const COMPARE_SOON_MS = 300
@@ -290,6 +296,13 @@ export class PathChoice {
     const needsQuickAnswer = this.#consecutiveWins > 0 || !this.#hasMadeFirstChoice
     if (needsQuickAnswer) {
       return COMPARE_SOON_MS
+    }
+
+    // The direct path has free pings of its own, which tell us when it gets worse.
+    const cents = this.#prices()
+    const isDirectGood = directMs <= GOOD_DIRECT_MS && cents.direct <= cents.relay
+    if (!isOnRelay && isDirectGood) {
+      return NEVER
     }
 
     const { messagesSinceComparison, isBusy } = this.#traffic
