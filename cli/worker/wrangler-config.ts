@@ -1,6 +1,7 @@
 // Finds, reads and checks the application's wrangler configuration. The edge's settings are the
 // `vars` in it.
 
+import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join, resolve } from 'node:path'
@@ -71,15 +72,42 @@ export function findOwnConfig(): string {
   return resolve(file)
 }
 
-/** Reads a configuration as it is written, without wrangler's defaults. */
-export function readWranglerConfig(path: string): WranglerConfig {
-  const wrangler = loadWrangler()
-
+/** Writes a `ReadResult` to file descriptor 3, because wrangler may print to the other two. */
+const READER_SCRIPT = `
+  const [, wranglerFolder, config] = process.argv
+  let result
   try {
-    return wrangler.experimental_readRawConfig({ config: path }).rawConfig
+    result = require(wranglerFolder).experimental_readRawConfig({ config })
   } catch (error) {
-    const { message, location } = error as Error & { readonly location?: { readonly line: number } }
-    const hint = location ? `See line ${location.line}.` : ''
-    throw new CommandError(`Could not read ${path}: ${message}`, hint)
+    result = { problem: error.message, line: error.location?.line }
   }
+  require('node:fs').writeFileSync(3, JSON.stringify(result))
+`
+
+type ReadResult =
+  | { readonly rawConfig: WranglerConfig }
+  | { readonly problem: string; readonly line?: number }
+
+/**
+ * Reads a configuration as it is written, without wrangler's defaults. Another process does that,
+ * because Node never unloads a module, and wrangler would take a third of an idle server's memory.
+ */
+export function readWranglerConfig(path: string): WranglerConfig {
+  const args = ['--eval', READER_SCRIPT, findWrangler(), path]
+  const reader = spawnSync(process.execPath, args, {
+    stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
+  })
+  if (reader.status !== 0) {
+    const ending = reader.signal ?? `code ${reader.status}`
+    const problem = reader.error?.message ?? `wrangler ended with ${ending}`
+    throw new CommandError(`Could not read ${path}: ${problem}`)
+  }
+
+  const result: ReadResult = JSON.parse(`${reader.output[3]}`)
+  if ('problem' in result) {
+    const hint = result.line === undefined ? '' : `See line ${result.line}.`
+    throw new CommandError(`Could not read ${path}: ${result.problem}`, hint)
+  }
+
+  return result.rawConfig
 }
