@@ -6,8 +6,10 @@
 // TCP connection. Forwarding headers count only if that connection comes from a proxy that the
 // operator has declared.
 //
-// It also drops the connections of refused WebSockets, which workerd would keep open.
+// It also drops the connections of refused WebSockets, which workerd would keep open, and receives
+// the command's reports on the disk.
 
+import { DISK_REPORTER, setDiskNearlyFull } from '../protocol/core/edge/budget/full-disk.ts'
 import { isAddressAllowed, parseAddressList } from '../protocol/core/edge/settings/filter-lists.ts'
 import { getRefusedSocket } from './core/refusal.ts'
 
@@ -40,6 +42,11 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
   return {
     ...worker,
     async fetch(request, env, context) {
+      if (request.headers.get('CF-Connecting-IP') === DISK_REPORTER) {
+        setDiskNearlyFull(await request.json())
+        return new Response(null, { status: 204 })
+      }
+
       const url = new URL(request.url)
       const forwarded = request.headers.get('X-Forwarded-For')?.split(',') ?? []
       const connectedFrom = bareAddress(request.headers.get('CF-Connecting-IP') ?? '')

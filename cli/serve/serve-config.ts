@@ -30,6 +30,7 @@ const TOOLS_ONLY =
 /** A configuration in the subset of wrangler's format that workerd understands. */
 export interface ServeConfig {
   readonly vars: WorkerVars
+  readonly assets?: { readonly run_worker_first?: boolean | readonly string[] }
   readonly kv_namespaces?: readonly object[]
   readonly d1_databases?: readonly object[]
   readonly r2_buckets?: readonly object[]

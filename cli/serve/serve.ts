@@ -34,6 +34,7 @@ import {
   findWrangler,
   importSettingChecks,
 } from '../worker/wrangler-config.ts'
+import { watchDisk } from './disk-watch.ts'
 import { sweepEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
 import { checkSettings, prepareOverrides, prepareWorker, type ServeConfig } from './serve-config.ts'
@@ -86,6 +87,7 @@ export async function serve(options: ServeOptions, configFile?: string) {
   // We ignore a second signal, because exiting at once would leave workerd behind.
   const stopped = stopSignal({ ignoresRepeats: true })
   const { workerd, workerdPort } = await startWorkerd(wranglerFolder, config, data, options)
+  const stopWatchingDisk = await watchDisk(data.state, workerdPort, config)
   const socketsPerObject = getSocketsPerAddressMax(config.vars) || Number.POSITIVE_INFINITY
   const socketsPerAddressMax = OBJECTS_PER_ADDRESS * socketsPerObject
   const front = new FrontServer(workerdPort, proxy, { socketsPerAddressMax })
@@ -101,6 +103,7 @@ export async function serve(options: ServeOptions, configFile?: string) {
 
   await waitForStopOrCrash(stopped, workerd)
 
+  stopWatchingDisk()
   front.stopListening()
   await workerd.stop(isCluster ? HANDOVER_MS : DRAIN_MS)
   data.lock.close()

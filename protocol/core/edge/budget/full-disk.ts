@@ -1,0 +1,26 @@
+// Refuses new data while the disk of `waypost serve` is nearly full. SQLite needs free space even to
+// delete a row or to open a database, so on a disk that is really full, nothing would work.
+//
+// The command watches the disk (cli/serve/disk-watch.ts), and reports to the Worker's wrapper
+// (workers/self-hosted.ts). There, the Worker and all of its objects share one isolate.
+
+import { isAccount, type Payer, splitAccount } from './payer.ts'
+import { quotaError } from './quota.ts'
+
+/** A report has this in place of a client's address, which no client can choose. */
+export const DISK_REPORTER = 'disk-watch'
+
+/** The flag is global, because the wrapper has its own copy of this module. */
+const IS_NEARLY_FULL = Symbol.for('waypost.isDiskNearlyFull')
+
+export function setDiskNearlyFull(isNearlyFull: boolean): void {
+  Reflect.set(globalThis, IS_NEARLY_FULL, isNearlyFull)
+}
+
+/** Writes that add no bytes go on, as do those that delete a document or end someone's access. */
+export function findDiskRefusal(payer: Payer, cost: { readonly bytes: number }): Error | undefined {
+  const mayUseReserve = isAccount(payer) && splitAccount(payer).mayUseReserve
+  const isRefused = Reflect.get(globalThis, IS_NEARLY_FULL) && cost.bytes > 0 && !mayUseReserve
+
+  return isRefused ? quotaError("the edge's disk is nearly full") : undefined
+}
