@@ -33,10 +33,12 @@ import {
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../../../protocol/features/documents/limits.ts'
 import { type Refusal, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
-import type { EdgeAccess, FeatureSocket } from '../../../host/index.ts'
+import { type EdgeAccess, type FeatureSocket, nowMs } from '../../../host/index.ts'
 import type { Membership } from '../members/membership.ts'
 
 const PING_INTERVAL_MS = 10_000
+/** A request counts as dropped if the edge has had it for this long without answering. */
+const ANSWER_TIMEOUT_MS = 15_000
 
 /** If the socket ends for one of these reasons, the client tries again later. */
 const TEMPORARY_ENDS: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
@@ -102,10 +104,12 @@ export function openLogSocket(
       if (frame.kind === 'result') {
         connection.receiveAnswer(frame)
       } else {
+        connection.noteFrame(frame)
         listener.onFrame(frame)
       }
     },
 
+    onPong: (pingedAtMs) => connection?.reconnectIfUnanswered(pingedAtMs),
     onLost: () => lose(),
     onEnd: (error, reason) =>
       lose({
@@ -160,6 +164,12 @@ export class LogConnection {
   /** The edge answers requests in their order. */
   readonly #requests: PromiseWithResolvers<Response>[] = []
 
+  /** A `read` is answered by a page or a denial. */
+  #isReading = false
+
+  /** When we sent the last request or `read`, and when a pong showed that it had arrived. */
+  #lastRequest: { readonly sentAtMs: number; arrivedAtMs?: number } | undefined
+
   /** The content of our last blob, so that we need not download it when its entry comes back. */
   #ownBlob: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
 
@@ -179,6 +189,11 @@ export class LogConnection {
    * it allows time for a large answer.
    */
   send(frame: Uint8Array, expectsPage = false): void {
+    if (parseDocumentFrame(frame)?.kind === 'read') {
+      this.#isReading = true
+      this.#lastRequest = { sentAtMs: nowMs() }
+    }
+
     if (this.isOpen) {
       this.#socket.send(frame, expectsPage ? CHUNK_BYTES : 0)
     }
@@ -196,11 +211,34 @@ export class LogConnection {
     this.#requests.shift()?.resolve({ result: RESULTS[number], payload })
   }
 
+  noteFrame({ kind }: DocumentFrame): void {
+    if (kind === 'page' || kind === 'denied') {
+      this.#isReading = false
+    }
+  }
+
+  /**
+   * Call this for each pong. If a quota keeps the object from running, the platform drops our frames
+   * but still answers pings. We go by pongs, because they cannot overtake a slow transfer.
+   */
+  reconnectIfUnanswered(pingedAtMs: number): void {
+    const request = this.#isReading || this.#requests.length > 0 ? this.#lastRequest : undefined
+    if (request === undefined || pingedAtMs <= request.sentAtMs) {
+      return
+    }
+
+    request.arrivedAtMs ??= nowMs()
+    if (pingedAtMs > request.arrivedAtMs + ANSWER_TIMEOUT_MS) {
+      this.#socket.reconnect()
+    }
+  }
+
   async #request(frame: Uint8Array, expectsPage?: boolean): Promise<Response> {
     this.#throwIfClosed()
 
     const request = Promise.withResolvers<Response>()
     this.#requests.push(request)
+    this.#lastRequest = { sentAtMs: nowMs() }
     this.send(frame, expectsPage)
 
     return request.promise
