@@ -7,7 +7,7 @@ import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 
 /** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */
 export const MAIL_RETRY_BASE_MS = 1_000
-export const MAIL_RETRY_MAX_MS = 5 * MINUTE_MS
+export const MAIL_RETRY_MAX_MS = 2 * MINUTE_MS
 /**
  * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes,
  * even as a copy for `copyToSelf`, which also names the recipient. Sending a larger one fails with

@@ -2,8 +2,7 @@
 // requests whose handler has thrown or that have no handler at all.
 
 import type { Hono, MiddlewareHandler, Next } from 'hono'
-import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem, QUOTA_RETRY_MS } from '../../protocol/core/edge/budget/quota.ts'
 import type { EdgeContext, EdgeHonoEnv, Env } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse, Unavailable } from '../core/refusal.ts'
 import { settingsIfValid } from '../core/settings.ts'
@@ -96,10 +95,7 @@ export function responseHeaders(c: EdgeContext, next: Next): ReturnType<Middlewa
 export function errorResponse(error: Error, c: EdgeContext): Response {
   const quota = findQuotaProblem(error)
   if (quota !== undefined) {
-    return refuse(c, 429, 'quota', quota, {
-      retryAfterMs: untilTomorrowMs(Date.now()),
-      detail: quota,
-    })
+    return refuse(c, 429, 'quota', quota, { retryAfterMs: QUOTA_RETRY_MS, detail: quota })
   }
 
   if (error instanceof Unavailable) {

@@ -3,10 +3,9 @@
 // class founds the agreement if the edge has none, and otherwise checks that it is the expected
 // one. Only then does it pass on the edge's messages.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { FRAME, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   isSignedFor,
   roomHash,
@@ -100,6 +99,12 @@ export class EdgeConnection {
     return this.#socket.cause as WaypostError | undefined
   }
 
+  /** Set while a quota keeps the socket from being connected. */
+  get quotaError(): WaypostError | undefined {
+    const cause = this.#isConnected ? undefined : this.disconnectCause
+    return cause?.code === 'quota' ? cause : undefined
+  }
+
   /**
    * Connects, and resolves to the verified founding proposal. This never rejects. A failure closes
    * the handles with that error instead.
@@ -118,14 +123,7 @@ export class EdgeConnection {
   }
 
   #receiveFrame(bytes: Uint8Array): void {
-    // If we reconnected, we would only resend the proposal that the edge has just refused.
-    if (isQuotaRefusal(bytes)) {
-      const problem = 'the edge cannot store the agreement, because a quota is used up'
-      this.#lifetime.end(new WaypostError('quota', problem))
-      return
-    }
-
-    // Other refusals do not decode as an `EDGE_FRAME`. We can ignore them, because the edge then
+    // Refusals do not decode as an `EDGE_FRAME`. We can ignore them, because the edge then
     // closes the socket with the same code.
     const frame = tryDecode(EDGE_FRAME, bytes)
     if (frame === undefined) {
@@ -266,8 +264,4 @@ export class EdgeConnection {
       }
     })
   }
-}
-
-function isQuotaRefusal([frameType, code]: Uint8Array): boolean {
-  return frameType === FRAME.refusal && code === REFUSAL.quota
 }

@@ -124,6 +124,13 @@ export class Proposals {
     )
   }
 
+  /** As after a timeout, the proposals stay open, and may still be decided. */
+  rejectCalls(error: WaypostError): void {
+    for (const call of this.#pendingCalls.values()) {
+      call.reject(error)
+    }
+  }
+
   close(error: WaypostError): void {
     this.#closing.abort(error)
   }

@@ -173,7 +173,7 @@ export class SharedAgreement {
     const presentValidators = [...present].filter((peer) => epoch.isValidator(peer))
     const hasQuorum = presentValidators.length >= epoch.quorum
     const halted = hasQuorum ? undefined : haltedError(missing, this.#host.self.id)
-    const error = asLoadError(this.#edge.disconnectCause) ?? halted
+    const error = asLoadError(this.#edge.disconnectCause) ?? this.#edge.quotaError ?? halted
 
     // An unchanged error stays the same object, so that it does not look like a new state.
     const isSameError = error?.message === this.#resource.error?.message
@@ -197,6 +197,11 @@ export class SharedAgreement {
   }
 
   #applyEdgeConnection(): void {
+    const { quotaError } = this.#edge
+    if (quotaError !== undefined) {
+      this.#proposals.rejectCalls(quotaError)
+    }
+
     this.#localMember.dispatch({ kind: 'edgeChanged', isConnected: this.#edge.isConnected })
     this.updateState()
   }

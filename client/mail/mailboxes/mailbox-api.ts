@@ -11,6 +11,7 @@ import { hasErrorCode, type WaypostError } from '../../../protocol/core/base/err
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
+import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { parseEdgeError } from '../../../protocol/core/edge/error-response.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -509,11 +510,16 @@ export class MailboxApi {
       throw new Error(`${answered} and more than ${bytesMax} bytes`)
     }
 
-    // A captive portal or a proxy may respond with HTML.
+    // A captive portal, a proxy or Cloudflare itself may respond with HTML.
     const text = new TextDecoder().decode(bytes)
     try {
       return text === '' ? {} : (JSON.parse(text) ?? {})
     } catch (cause) {
+      const quotaProblem = findQuotaProblemInResponse(status, text)
+      if (quotaProblem !== undefined) {
+        return { error: { code: 'quota', message: quotaProblem } }
+      }
+
       throw new Error(`${answered}, but not with JSON`, { cause })
     }
   }

@@ -14,6 +14,7 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
 import type {
+  AckOutcome,
   InboxEffect,
   InboxInput,
   InboxMessage,
@@ -216,11 +217,11 @@ export class Inbox {
     const { from, id: sequenceId, revision } = sequence
 
     // The machine waits for `ackAttemptEnded`, so it must get one even if the put throws.
-    let isDone = false
+    let outcome: AckOutcome = 'failed'
     try {
-      isDone = await this.#context.writer.putAcknowledgement(sequence, acknowledgement)
+      outcome = await this.#context.writer.putAcknowledgement(sequence, acknowledgement)
     } finally {
-      this.dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, isDone })
+      this.dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, outcome })
     }
   }
 

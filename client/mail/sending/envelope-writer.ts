@@ -33,7 +33,7 @@ import {
   encodeContent,
   type Part,
 } from '../../../protocol/mail/envelope-content.ts'
-import type { InboxSequence } from '../../../protocol/mail/inbox/types.ts'
+import type { AckOutcome, InboxSequence } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_IDS_MAX } from '../../../protocol/mail/limits.ts'
 import {
   type Batch,
@@ -180,14 +180,13 @@ export class EnvelopeWriter {
 
   // ---- acknowledgements -------------------------------------------------------------------------
 
-  /** Resolves to false if the caller should try again later. */
   async putAcknowledgement(
     { from, device, ackKey, accessKey }: InboxSequence,
     acknowledgement: Acknowledgement,
-  ): Promise<boolean> {
+  ): Promise<AckOutcome> {
     if (accessKey === undefined) {
       // We would need a proof of work, which a sender must not be able to demand. So we give up.
-      return true
+      return 'done'
     }
 
     // An acknowledgement needs no session. It is encrypted with a key that came with the mail.
@@ -209,7 +208,11 @@ export class EnvelopeWriter {
 
     // A device whose mailbox is gone has been removed, or else resends its messages once it has a
     // new one, and we then acknowledge them again.
-    return answer.kind === 'stored' || answer.reason === 'no-such-mailbox'
+    if (answer.kind === 'stored' || answer.reason === 'no-such-mailbox') {
+      return 'done'
+    }
+
+    return answer.reason === 'quota' || answer.reason === 'unreachable' ? 'outage' : 'failed'
   }
 
   // ---- encrypting -------------------------------------------------------------------------------

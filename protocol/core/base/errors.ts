@@ -21,7 +21,7 @@ export const HINTS = {
   'not-allowed': "Check the user's token, and the access settings of the edge.",
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
-  quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise the quota.',
+  quota: 'Try again later, or ask the operator of the edge to raise the quota.',
   'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':

@@ -20,6 +20,7 @@ import { lookUpName } from '../base/formats/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'
+import { QUOTA_RETRY_MS } from '../edge/budget/quota.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
@@ -76,6 +77,12 @@ export const PASS_RENEWAL_RETRY_MS = 60_000
  * up. A few refusals are normal while a new secret propagates through the edge.
  */
 export const PASS_REFUSALS_MAX = 2
+
+/**
+ * After this many retries, which take about a minute, a quota counts as lasting. We then retry less
+ * often, or ten open pages would also use up the Free plan's requests.
+ */
+const QUICK_QUOTA_RETRIES = 16
 
 /** Refusals that are always permanent, so the machine does not retry. */
 const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
@@ -400,6 +407,10 @@ export class ReconnectingSocket {
     }
 
     this.#passRefusalCount = 0
+
+    if (refusal === 'quota' && this.#retryCount >= QUICK_QUOTA_RETRIES) {
+      return this.#scheduleRetry(nowMs, QUOTA_RETRY_MS)
+    }
 
     // The edge uses the normal code only to answer a close. We did not ask for this one, so the
     // browser did, probably because the page is navigating away. We give it time to do so.

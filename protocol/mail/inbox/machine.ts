@@ -17,6 +17,7 @@ import { concat } from '../../core/base/formats/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { KeyedRateLimiter, type Rate } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, MIB, MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import { QUOTA_RETRY_MS } from '../../core/edge/budget/quota.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
   findStatus,
@@ -499,13 +500,17 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #onAckAttemptEnded({ from, sequenceId, revision, isDone }: AckAttemptEnded, nowMs: number): void {
+  #onAckAttemptEnded(
+    { from, sequenceId, revision, outcome }: AckAttemptEnded,
+    nowMs: number,
+  ): void {
     const sequence = this.#findSequence(from, sequenceId)
     const pending = sequence && this.#pendingAcks.get(sequence)
     if (sequence === undefined || pending === undefined) {
       return
     }
 
+    const isDone = outcome === 'done'
     if (isDone && revision === sequence.revision) {
       sequence.isAckOwed = false
       this.#pendingAcks.delete(sequence)
@@ -514,8 +519,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
 
     // The attempt has failed, or the sequence has changed meanwhile.
+    const delayMaxMs = outcome === 'outage' ? QUOTA_RETRY_MS : ACK_RETRY_MAX_MS
     pending.failures = isDone ? 0 : pending.failures + 1
-    pending.sendAtMs = nowMs + backoffMs(pending.failures, MAIL_ACK_DELAY_MS, ACK_RETRY_MAX_MS)
+    pending.sendAtMs = nowMs + backoffMs(pending.failures, MAIL_ACK_DELAY_MS, delayMaxMs)
   }
 
   #sendAck(sequence: InboxSequence): void {

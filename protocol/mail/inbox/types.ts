@@ -64,9 +64,12 @@ export interface AckAttemptEnded {
   readonly from: PeerId
   readonly sequenceId: string
   readonly revision: number
-  /** True if the sender's mailbox has stored the acknowledgement, or is gone for good. */
-  readonly isDone: boolean
+  /** `done` if the sender's mailbox has stored the acknowledgement, or is gone for good. */
+  readonly outcome: AckOutcome
 }
+
+/** `outage` means that the edge is out of reach or of quota, which can end at any moment. */
+export type AckOutcome = 'done' | 'outage' | 'failed'
 
 export type InboxInput =
   | { readonly kind: 'arrived'; readonly arrivals: readonly Arrival[] }

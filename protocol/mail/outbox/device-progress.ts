@@ -3,7 +3,8 @@
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
-import { HOUR_MS, NEVER } from '../../core/base/units.ts'
+import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import { QUOTA_RETRY_MS } from '../../core/edge/budget/quota.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
 import type { DeviceProgressRecord, Failure, PutOutcome } from './types.ts'
@@ -13,6 +14,9 @@ const FAILING_PUTS_MIN = 3
 
 /** How long a mailbox that has refused a message is left alone, unless there is new mail for it. */
 const REFUSED_RETRY_MS = HOUR_MS
+
+/** Further reports of the same gap are ignored for this long. */
+const SAME_GAP_PAUSE_MS = 5 * MINUTE_MS
 
 interface Put {
   /** The last message in the request. */
@@ -118,7 +122,7 @@ export class DeviceProgress {
   onGapReported(nowMs: number): void {
     const afterNumber = this.acknowledgedThrough
     const hasJustResent =
-      this.#lastGap?.afterNumber === afterNumber && nowMs < this.#lastGap.atMs + MAIL_RETRY_MAX_MS
+      this.#lastGap?.afterNumber === afterNumber && nowMs < this.#lastGap.atMs + SAME_GAP_PAUSE_MS
 
     if (!hasJustResent) {
       this.#lastGap = { afterNumber, atMs: nowMs }
@@ -175,7 +179,8 @@ export class DeviceProgress {
       case 'refused':
         // The refusal also applies to the messages that were not part of this put.
         this.refusal = { failure: outcome.failure, refusedThrough: newestNumber }
-        this.retryAtMs = nowMs + REFUSED_RETRY_MS
+        this.retryAtMs =
+          nowMs + (outcome.failure.code === 'quota' ? QUOTA_RETRY_MS : REFUSED_RETRY_MS)
         break
 
       case 'requestFailed':

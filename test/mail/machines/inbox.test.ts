@@ -183,7 +183,7 @@ it("paces a busy sender's acknowledgements, and keeps those of a long conversati
       } else if (effect.kind === 'sendAck') {
         const { from, id: sequenceId, revision } = effect.sequence
         acks.push(effect.sequence)
-        dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, isDone: true }, nowMs)
+        dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, outcome: 'done' }, nowMs)
       }
     }
   }

@@ -256,7 +256,7 @@ class Conversation {
           }),
         )
 
-        answers.push({ kind: 'ackAttemptEnded', from: ADA, ...acknowledgement, isDone: true })
+        answers.push({ kind: 'ackAttemptEnded', from: ADA, ...acknowledgement, outcome: 'done' })
       }
     }
 

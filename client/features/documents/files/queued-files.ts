@@ -14,6 +14,7 @@ import { backoffMs } from '../../../../protocol/core/base/backoff.ts'
 import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
+import { QUOTA_RETRY_MS } from '../../../../protocol/core/edge/budget/quota.ts'
 import { problemError } from '../../../../protocol/features/documents/problems.ts'
 import { getFeatureHost } from '../../../host/index.ts'
 import {
@@ -34,7 +35,7 @@ import { withTabLock } from '../storage/with-tab-lock.ts'
 
 const ACTIVITY = 'uploading attached files'
 
-/** How long we leave a file alone that the edge has refused, for example because of a quota. */
+/** How long we leave a file alone that the edge has refused, unless a quota was the reason. */
 const REFUSAL_PAUSE_MS = HOUR_MS
 
 /**
@@ -69,7 +70,7 @@ function isInterruption(error: unknown): boolean {
   return INTERRUPTIONS.includes(code) || retryAfterMs !== undefined
 }
 
-/** A quota may come with a time to try again, but that can be a day away, so it counts too. */
+/** A quota comes with a time to try again, but it can last all day, so it counts too. */
 function isRefusal(error: unknown): error is WaypostError {
   return error instanceof WaypostError && (error.code === 'quota' || !isInterruption(error))
 }
@@ -447,8 +448,10 @@ export class QueuedFiles {
       this.#refusals.set(entry.id, uploadError(entry, cause))
     }
 
+    const awaitsQuota = [...this.#refusals.values()].some(({ code }) => code === 'quota')
+    const pauseMs = awaitsQuota ? QUOTA_RETRY_MS : REFUSAL_PAUSE_MS
     clearTimeout(this.#pauseTimer)
-    this.#pauseTimer = setTimeout(this.#requestUpload, REFUSAL_PAUSE_MS)
+    this.#pauseTimer = setTimeout(this.#requestUpload, pauseMs)
   }
 
   #withLock(

@@ -1,7 +1,10 @@
-// Recognises the failures whose cause is a quota: one of the edge's own budgets, a limit of
-// Cloudflare's Free plan, or a spending limit of a paid account. These failures must be recognised
-// by their message, because an error loses its class and properties when it is thrown across a
+// Recognises the failures whose cause is a quota: a user's allowance, a limit of Cloudflare's Free
+// plan, a spending limit of a paid account, or a full disk. These failures must be recognised by
+// their message, because an error loses its class and properties when it is thrown across a
 // Durable Object call.
+
+/** How long a refused client waits, because the operator may raise a quota at any time. */
+export const QUOTA_RETRY_MS = 60_000
 
 const PREFIX = 'quota: '
 /**
@@ -35,8 +38,26 @@ export function findQuotaProblem(error: unknown): string | undefined {
     return 'the Cloudflare account has reached its spending limit for Durable Objects'
   }
 
+  if (error.message.includes('SQLITE_FULL')) {
+    return "the edge's disk, or the database of one of its objects, is full"
+  }
+
   // Drizzle wraps storage errors, so check the cause too.
   return findQuotaProblem(error.cause)
+}
+
+/**
+ * Runs a write that its caller repeats on a later occasion, so that a quota which refuses it does
+ * not fail a read, or a request whose own data is already stored.
+ */
+export function skipIfOverQuota(write: () => void): void {
+  try {
+    write()
+  } catch (error) {
+    if (findQuotaProblem(error) === undefined) {
+      throw error
+    }
+  }
 }
 
 /** Returns the code on an error page that Cloudflare has sent in place of the Worker's response. */
