@@ -1,5 +1,10 @@
 // Manages a Durable Object's alarm. Setting an alarm writes a billed row, so we set it only when no
 // earlier alarm is pending. Objects must tolerate an alarm that fires early.
+//
+// A quota can refuse that write. This must not fail a request whose data is already stored, so we
+// only log it, and objects ask for their alarm again whenever they are used.
+
+import { logFailure } from './log-failure.ts'
 
 export class Alarm {
   readonly #storage: DurableObjectStorage
@@ -28,11 +33,22 @@ export class Alarm {
       return
     }
 
-    this.#atMs = atMs
-
     // There is no need to await this call, because the alarm is committed atomically with the
     // event's other writes.
-    void this.#storage.setAlarm(atMs)
+    void this.#set(atMs)
+  }
+
+  async #set(atMs: number): Promise<void> {
+    const pendingAtMs = this.#atMs
+    this.#atMs = atMs
+
+    try {
+      await this.#storage.setAlarm(atMs)
+    } catch (error) {
+      // Several refusals can arrive together, and the first knows which alarm is really pending.
+      this.#atMs = Math.max(this.#atMs, pendingAtMs)
+      logFailure('an alarm could not be set', error)
+    }
   }
 
   /** Call this at the start of the object's `alarm()` handler. */

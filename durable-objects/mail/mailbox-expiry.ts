@@ -6,6 +6,7 @@
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
+import { skipIfOverQuota } from '../../protocol/core/edge/budget/quota.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
@@ -51,19 +52,18 @@ export class MailboxExpiry {
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
     if (storedMs !== undefined && isFarEnough(storedMs)) {
-      return
+      return this.#alarm.noLaterThan(storedMs)
     }
 
     // The first write was paid for when the mailbox was created, and some callers are not charged.
     const isFree = storedMs === undefined || !isAccount(payer)
     if (isFree) {
-      this.#postpone()
-      return
+      return skipIfOverQuota(() => this.#postpone())
     }
 
     const postponing = budget.tryToPay(payer, ownerCost(1)).then((isPaid) => {
       if (isPaid) {
-        this.#postpone()
+        skipIfOverQuota(() => this.#postpone())
       }
     })
 

@@ -220,6 +220,16 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
+  #transaction<Result>(work: () => Result): Result {
+    const earlierCount = this.#broadcasts.length
+    try {
+      return this.ctx.storage.transactionSync(work)
+    } catch (error) {
+      this.#broadcasts.splice(earlierCount)
+      throw error
+    }
+  }
+
   #sendBroadcasts(): void {
     for (const { frame, to } of this.#broadcasts.splice(0)) {
       const recipients = [...this.sockets.all]
@@ -238,6 +248,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       budget: this.#budget,
       broadcast: (frame, to) => this.#broadcasts.push({ frame, to }),
       onDecision: (proposal) => this.#applyBan(proposal),
+      transaction: (work) => this.#transaction(work),
     })
 
     if (this.#log.ledger === undefined) {

@@ -44,6 +44,8 @@ export interface LogOwner {
   /** Sends the frame to these peers, or else to all. */
   broadcast(frame: Uint8Array, to?: readonly string[]): void
   onDecision(proposal: SignedProposal): void
+  /** If `work` throws, none of its writes and broadcasts take effect. */
+  transaction<Result>(work: () => Result): Result
 }
 
 /** What became of a peer's frame. */
@@ -206,15 +208,18 @@ export class StoredLog {
       return []
     }
 
-    const effects = this.#foundedMachine.receive({ kind: 'message', from, message })
-    for (const effect of effects) {
-      // Signing is always the last effect, so this `await` never splits one input's writes across
-      // transactions.
-      if (effect.kind === 'signOffer') {
-        await this.#signOffer(effect.ballot)
-      } else {
+    // A decision takes several rows, and a quota can refuse any of them.
+    const effects = this.#owner.transaction(() => {
+      const all = this.#foundedMachine.receive({ kind: 'message', from, message })
+      for (const effect of all.filter((each) => each.kind !== 'signOffer')) {
         this.#perform(effect)
       }
+
+      return all
+    })
+
+    for (const { ballot } of effects.filter((each) => each.kind === 'signOffer')) {
+      await this.#signOffer(ballot)
     }
 
     return effects

@@ -19,6 +19,7 @@ import {
   getAttachmentBudget,
   type PutResult,
 } from '../../../protocol/features/attachments/service.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { deleteEverything, markStored } from '../../core/storage-events.ts'
 
 const HEADER_KEY = 'header'
@@ -140,7 +141,7 @@ export class StoredAttachment implements AttachmentService {
   }
 
   async #put(upload: ChunkUpload): Promise<PutResult> {
-    const { index, sealed, fileBytes: size, ttlMs, uploader, userId, payer } = upload
+    const { index, fileBytes: size, userId, payer } = upload
     const earlyResult = this.#findResultWithoutStoring(upload)
     if (earlyResult !== undefined) {
       return earlyResult
@@ -158,11 +159,19 @@ export class StoredAttachment implements AttachmentService {
       return lateResult
     }
 
-    this.#storage.kv.put(chunkKey(index), sealed)
+    // If a quota refused only the header, a repeat of this chunk would never complete the file.
+    const result = this.#storage.transactionSync(() => this.#store(upload))
     this.#knownChunks.add(index)
+    return result
+  }
+
+  #store({ index, sealed, fileBytes: size, ttlMs, uploader }: ChunkUpload): PutResult {
+    this.#storage.kv.put(chunkKey(index), sealed)
 
     // Clients send chunk 0 last, so this search usually ends at once.
-    const isFileComplete = chunkIndexes(size).every((each) => this.#hasChunk(each))
+    const isFileComplete = chunkIndexes(size).every(
+      (each) => each === index || this.#hasChunk(each),
+    )
     if (isFileComplete) {
       this.#save({ state: 'complete', size, uploader, expiresAtMs: Date.now() + ttlMs })
     } else if (this.#header === undefined) {
@@ -206,11 +215,9 @@ export class StoredAttachment implements AttachmentService {
     markStored(this.#storage)
 
     // The alarm is committed together with the header, so there is nothing to wait for.
-    if (expiresAtMs === undefined) {
-      void this.#storage.deleteAlarm()
-    } else {
-      void this.#storage.setAlarm(expiresAtMs)
-    }
+    const setting =
+      expiresAtMs === undefined ? this.#storage.deleteAlarm() : this.#storage.setAlarm(expiresAtMs)
+    setting.catch((error) => logFailure("an attachment's alarm could not be set", error))
   }
 
   /**

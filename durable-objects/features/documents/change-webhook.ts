@@ -65,11 +65,13 @@ export function createChangeWebhook(
 
 class ChangeWebhook {
   readonly #options: Options
-  readonly #schedule: WebhookSchedule
+  #schedule: WebhookSchedule
+  #savedState: WebhookState | undefined
 
   constructor(options: Options) {
     this.#options = options
-    this.#schedule = new WebhookSchedule(options.ctx.storage.kv.get<WebhookState>(STATE_KEY))
+    this.#savedState = options.ctx.storage.kv.get(STATE_KEY)
+    this.#schedule = new WebhookSchedule(this.#savedState)
   }
 
   /** Call this as soon as an entry is stored, so that both writes are committed together. */
@@ -95,6 +97,7 @@ class ChangeWebhook {
   /** Call this whenever the alarm fires. It sets the alarm again if that is needed. */
   async callIfDue(): Promise<void> {
     const { network, room } = this.#options
+    const schedule = this.#schedule
     const call = this.#dispatch({ kind: 'wake' }).find((effect) => effect.kind === 'call')
     if (call === undefined) {
       return
@@ -108,7 +111,8 @@ class ChangeWebhook {
       return
     }
 
-    this.#dispatch({ kind: 'delivered' })
+    // A schedule that was reloaded meanwhile cannot tell which changes this call has covered.
+    this.#dispatch({ kind: this.#schedule === schedule ? 'delivered' : 'failed' })
   }
 
   /**
@@ -125,12 +129,23 @@ class ChangeWebhook {
     const effects = this.#schedule.receive(input, Date.now())
     for (const effect of effects) {
       if (effect.kind === 'save') {
-        this.#options.ctx.storage.kv.put(STATE_KEY, effect.state)
+        this.#save(effect.state)
       }
     }
 
     this.ensureAlarm()
     return effects
+  }
+
+  /** After a refused write, the schedule must not believe that it has recorded the change. */
+  #save(state: WebhookState): void {
+    try {
+      this.#options.ctx.storage.kv.put(STATE_KEY, state)
+      this.#savedState = state
+    } catch (error) {
+      this.#schedule = new WebhookSchedule(this.#savedState)
+      throw error
+    }
   }
 
   async #post(change: DocumentChange): Promise<void> {

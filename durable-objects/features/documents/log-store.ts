@@ -300,7 +300,7 @@ export class LogStore {
 
   /**
    * Replaces the start of the log with a checkpoint, and returns the number of bytes freed.
-   * Cloudflare commits all writes of one event atomically.
+   * Call this in a transaction.
    */
   compact(checkpointEntry: LogEntry, parts: readonly Uint8Array[], nowMs: number): number {
     const spansBefore = this.#spans
@@ -398,8 +398,8 @@ export class LogStore {
 
   #saveBackups(backups: Backups<LogSpan>): void {
     if (backups !== this.#backups) {
-      this.#backups = backups
       this.#rows.put('backups', backups)
+      this.#backups = backups
     }
   }
 

@@ -11,6 +11,7 @@ import { FULL_BUCKET } from '../../../protocol/core/base/token-bucket.ts'
 import { type Ed25519Key, nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
 import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
+import { skipIfOverQuota } from '../../../protocol/core/edge/budget/quota.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import {
@@ -116,6 +117,8 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
   /** Frames are handled strictly in order, even though verification is asynchronous. */
   readonly #frameQueue = new SerialQueue()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
+  /** If a quota refuses this write, messages keep flowing, and each later input repeats it. */
+  #unsavedTree: { readonly stored: StoredTree | undefined } | undefined
 
   constructor(ctx: DurableObjectState, env: TopicRelayEnv) {
     super(ctx, env)
@@ -375,6 +378,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     }
 
     this.#reportMetrics(input, nowMs)
+    skipIfOverQuota(() => this.#saveTree())
     this.#setTimer(this.#machine.wakeAtMs, nowMs)
 
     // A crash now could lose messages that other objects need. An alarm survives the crash and
@@ -417,6 +421,21 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     }
   }
 
+  #saveTree(): void {
+    if (this.#unsavedTree === undefined) {
+      return
+    }
+
+    const { stored } = this.#unsavedTree
+    if (stored === undefined) {
+      this.ctx.storage.kv.delete(TREE_KEY)
+    } else {
+      this.ctx.storage.kv.put(TREE_KEY, stored)
+    }
+
+    this.#unsavedTree = undefined
+  }
+
   #perform(effect: RelayEffect<WebSocket>): void {
     switch (effect.kind) {
       // `#handleFrames` performs these.
@@ -453,12 +472,8 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
         return this.sockets.save(effect.socket, effect.attachment)
 
       case 'saveTree':
-        if (effect.stored === undefined) {
-          this.ctx.storage.kv.delete(TREE_KEY)
-          return
-        }
-
-        return this.ctx.storage.kv.put(TREE_KEY, effect.stored)
+        this.#unsavedTree = effect
+        return skipIfOverQuota(() => this.#saveTree())
 
       // `remove` closes the socket without telling the machine, which has already forgotten it.
       case 'close':

@@ -70,14 +70,21 @@ export class ObjectStorage {
   #values = new Map<string, unknown>()
   #database: DatabaseSync | undefined
   readonly #statements = new Map<string, StatementSync>()
+  readonly #beforeWrite: () => void
+
+  constructor(beforeWrite = () => {}) {
+    this.#beforeWrite = beforeWrite
+  }
 
   readonly kv = {
     get: (key: string) => copyValue(this.#values.get(key)),
     put: (key: string, value: unknown) => {
+      this.#beforeWrite()
       this.rowsWritten++
       this.#values.set(key, copyValue(value))
     },
     delete: (key: string) => {
+      this.#beforeWrite()
       this.rowsWritten += Number(this.#values.has(key))
       return this.#values.delete(key)
     },
@@ -93,6 +100,10 @@ export class ObjectStorage {
 
   readonly sql = {
     exec: (query: string, ...values: unknown[]) => {
+      if (/^\s*(insert|update|delete|create)/i.test(query)) {
+        this.#beforeWrite()
+      }
+
       const changesBefore = this.#totalChanges()
       const rows = this.#query(query, values)
       const rowsWritten = this.#totalChanges() - changesBefore

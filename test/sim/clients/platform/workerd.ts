@@ -139,7 +139,7 @@ export class FakeWebSocketPair {
 
 class DurableObjectHost {
   readonly sockets = new Set<ServerSocket>()
-  readonly storage = new ObjectStorage()
+  readonly storage = new ObjectStorage(() => this.#edge.beforeWrite?.())
   /** Calls, socket upgrades and alarms. */
   requests = 0
   socketMessages = 0
@@ -222,7 +222,7 @@ class DurableObjectHost {
           this.#alarmAtMs = null
         },
         getAlarm: async () => this.#alarmAtMs,
-        setAlarm: async (atMs: number) => this.#setAlarm(atMs),
+        setAlarm: (atMs: number) => Promise.resolve(this.#setAlarm(atMs)),
       },
       acceptWebSocket: (socket: ServerSocket, tags: readonly string[] = []) => {
         socket.object = this
@@ -249,6 +249,7 @@ class DurableObjectHost {
   }
 
   #setAlarm(atMs: number): void {
+    this.#edge.beforeWrite?.()
     this.#alarmAtMs = atMs
     this.#edge.stage.world.at(atMs, () =>
       this.#edge.realm.run(() => {
@@ -277,6 +278,8 @@ export class Edge {
   realm: Realm
   /** Until this time, new connections fail immediately. */
   downUntilMs = 0
+  /** Called before an object writes a row or sets its alarm. It can refuse that by throwing. */
+  beforeWrite: (() => void) | undefined
   /** The number of requests to the Worker. */
   requests = 0
   readonly #code: EdgeCode
