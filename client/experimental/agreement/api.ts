@@ -104,8 +104,8 @@ export interface Agreement<Value = unknown> extends Handle {
    * Proposes a value for a key, and resolves once the members have made it final.
    *
    * @throws {WaypostError} `rejected` if too many members said no, and `declined` if another
-   * proposal for the same key was decided first. Both are final, whereas after a `timeout` the
-   * proposal may still be decided. `error.tally` shows how the members answered.
+   * proposal for the same key was decided first. Both are final, whereas after a `timeout` or
+   * `quota` the proposal may still be decided. `error.tally` shows how the members answered.
    * @example
    * const decision = await agreement.propose('winner', 'ada')
    */

@@ -117,7 +117,7 @@ it('fails calls with `quota` at each limit, and recovers without a loss', {
   timeout: 360_000,
 }, async () => {
   // Each limit has its own edge, so that all pages wait for their retries at the same time.
-  const checks = []
+  const checks: (() => Promise<void>)[] = []
   for (const scenario of SCENARIOS) {
     checks.push(await reachAndLift(scenario))
   }
