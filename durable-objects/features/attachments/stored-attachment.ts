@@ -8,6 +8,7 @@
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
+import { findDiskRefusal } from '../../../protocol/core/edge/budget/full-disk.ts'
 import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { chunkIndexes, UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
@@ -145,6 +146,11 @@ export class StoredAttachment implements AttachmentService {
     const earlyResult = this.#findResultWithoutStoring(upload)
     if (earlyResult !== undefined) {
       return earlyResult
+    }
+
+    const diskRefusal = findDiskRefusal(payer, { bytes: upload.sealed.length })
+    if (diskRefusal !== undefined) {
+      throw diskRefusal
     }
 
     const chunk = { index, fileBytes: size, userId, payer }
