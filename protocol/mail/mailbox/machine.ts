@@ -137,7 +137,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   receive(input: MailboxInput, nowMs: number): readonly MailboxEffect[] {
     this.#hasPositionMoved = false
 
-    if (this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs) {
+    // A new socket does not wait for the pause, whose alarm may have failed like the storage.
+    const isPauseOver = this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs
+    if (isPauseOver || input.kind === 'ownerConnected') {
       this.#retryAtMs = undefined
     }
 

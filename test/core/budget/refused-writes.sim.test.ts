@@ -126,7 +126,9 @@ describe('within two minutes of the end of a long limit', () => {
     const ada = await openCorrespondent(team.device('ada'))
     const { id: to, tab } = await openCorrespondent(team.device('bob'))
     await tab.close()
-    const numbers = Array.from({ length: 150 }, (_, number) => number)
+
+    // These are more than the mailbox delivers without an acknowledgement.
+    const numbers = Array.from({ length: 300 }, (_, number) => number)
     for (const number of numbers) {
       await ada.send(number, { to })
     }

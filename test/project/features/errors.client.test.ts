@@ -122,7 +122,7 @@ it('names a full network', slow, async () => {
 it('names an exhausted quota', slow, async () => {
   await using edge = await startCloudEdge()
   await edge.setLimits({ workerRequests: 0 })
-  await expectCause(edge.url, /limit for Worker requests/, /00:00 UTC/)
+  await expectCause(edge.url, /limit for Worker requests/, /raise the quota/)
 })
 
 it('names a failure of the cryptography on this device', slow, async () => {
