@@ -490,6 +490,10 @@ export class Replica {
   #toLimits(what: string, { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {}) {
     const timeoutError = () => {
       const cause = this.connectionError
+      if (cause?.code === 'quota') {
+        return cause
+      }
+
       const problem = `${what} did not finish in ${timeoutMs} ms${cause ? `: ${cause.message}` : ''}`
       return new WaypostError('timeout', problem, { cause, hint: cause?.hint })
     }

@@ -85,7 +85,7 @@ async function reachAndLift({ name, limits, hibernates, refusesFrames = true }: 
 
   await edge.setLimits(limits)
   body(notes).insert(0, LARGE)
-  const chatting = codeOf(ada.chat.send('during', { timeoutMs: RECOVERY.timeout }))
+  const chatting = codeOf(ada.chat.send('during'))
   const overSockets = Promise.all([codeOf(notes.sync()), codeOf(agreement.propose('a', 1))])
   expect.soft(await write('during'), name).toEqual(['quota', 'quota', 'quota'])
 
@@ -97,13 +97,18 @@ async function reachAndLift({ name, limits, hibernates, refusesFrames = true }: 
 
   return async () => {
     await expect.poll(() => notes.saved, { ...RECOVERY, message: name }).toBe('edge')
-    expect.soft(await chatting, name).toBe('none')
     expect.soft(await write('after'), name).toEqual(['none', 'none', 'none'])
     expect
       .soft(await codeOf(agreement.propose('b', 2, { timeoutMs: RECOVERY.timeout })), name)
       .toBe('none')
-    await ada.topic.send('after')
-    await expect.poll(() => bob.heard, { message: name }).toEqual(['during', 'after'])
+
+    // A broadcast whose frame was dropped times out, and may then arrive or not.
+    const confirmed = (await chatting) === 'none' ? ['during'] : []
+    await ada.chat.send('after')
+    await ada.topic.send('news')
+    await expect
+      .poll(() => bob.heard, { message: name })
+      .toEqual(expect.arrayContaining([...confirmed, 'after', 'news']))
     await expect.poll(carol.messages, { message: name }).toEqual(['before', `after${LARGE}`])
 
     await ada.waypost.close()

@@ -128,7 +128,7 @@ describe('within two minutes of the end of a long limit', () => {
     await tab.close()
 
     // These are more than the mailbox delivers without an acknowledgement.
-    const numbers = Array.from({ length: 300 }, (_, number) => number)
+    const numbers = Array.from({ length: 520 }, (_, number) => number)
     for (const number of numbers) {
       await ada.send(number, { to })
     }
