@@ -30,7 +30,7 @@ const LONGER = [
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
   'contract/{durability,readiness,devices,outcomes}.sim',
-  'core/refused-writes.sim',
+  'project/refused-writes.sim',
   'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',
   'dag/dag.sim',
   'dht/{mesh.sim,discovery}',

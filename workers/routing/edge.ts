@@ -8,9 +8,11 @@ import { TrieRouter } from 'hono/router/trie-router'
 import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts'
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
+import { setDiskCheck } from '../../protocol/core/edge/budget/full-disk.ts'
 import { findSettingProblems, memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { completeAudit } from '../core/access/admin-token.ts'
 import { markLocal } from '../core/access/credentials.ts'
+import { isDiskNearlyFull } from '../core/disk-state.ts'
 import { missingBindingAdvice, refuseDisabled, refuseUnlistedNetwork } from '../core/enabled.ts'
 import type {
   Authorize,
@@ -32,6 +34,8 @@ import { checkRequest } from './request-filter.ts'
 import { errorResponse, refuseUnrouted, responseHeaders } from './responses.ts'
 import { checkRoute } from './validation.ts'
 import { type EdgeWorker, isRehearsal, warmUp } from './warm-up.ts'
+
+setDiskCheck(isDiskNearlyFull)
 
 /** The checks that every request must pass, cheapest first. The first refusal ends the request. */
 const REQUEST_CHECKS = [

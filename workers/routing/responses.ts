@@ -2,7 +2,8 @@
 // requests whose handler has thrown or that have no handler at all.
 
 import type { Hono, MiddlewareHandler, Next } from 'hono'
-import { findQuotaProblem, QUOTA_RETRY_MS } from '../../protocol/core/edge/budget/quota.ts'
+import { QUOTA_RETRY_MS } from '../../protocol/core/base/backoff.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { EdgeContext, EdgeHonoEnv, Env } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse, Unavailable } from '../core/refusal.ts'
 import { settingsIfValid } from '../core/settings.ts'

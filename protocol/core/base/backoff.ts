@@ -2,6 +2,9 @@
 
 import type { Random } from './machine-interface.ts'
 
+/** How long a refused client waits, because the operator may raise a quota at any time. */
+export const QUOTA_RETRY_MS = 60_000
+
 /**
  * Returns the delay before a retry: `baseMs` for retry number 0, then twice as long each time, up
  * to `maxMs`.

@@ -15,12 +15,11 @@
 // sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
 // loop.
 
-import { backoffMs } from '../base/backoff.ts'
+import { backoffMs, QUOTA_RETRY_MS } from '../base/backoff.ts'
 import { lookUpName } from '../base/formats/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'
-import { QUOTA_RETRY_MS } from '../edge/budget/quota.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,

@@ -11,13 +11,12 @@
 // 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement stays pending, across restarts, until the sender's mailbox stores it.
 
-import { backoffMs } from '../../core/base/backoff.ts'
+import { backoffMs, QUOTA_RETRY_MS } from '../../core/base/backoff.ts'
 import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { concat } from '../../core/base/formats/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { KeyedRateLimiter, type Rate } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, MIB, MINUTE_MS, NEVER } from '../../core/base/units.ts'
-import { QUOTA_RETRY_MS } from '../../core/edge/budget/quota.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
   findStatus,

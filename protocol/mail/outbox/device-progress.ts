@@ -1,10 +1,9 @@
 // Tracks how far a sequence has got at one of the recipient's devices and in its mailbox, and when
 // to try again after a failure. We make one put to a mailbox at a time.
 
-import { backoffMs } from '../../core/base/backoff.ts'
+import { backoffMs, QUOTA_RETRY_MS } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
-import { QUOTA_RETRY_MS } from '../../core/edge/budget/quota.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
 import type { DeviceProgressRecord, Failure, PutOutcome } from './types.ts'

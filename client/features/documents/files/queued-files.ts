@@ -10,11 +10,10 @@
 // behind until we have told the edge. The edge may have some or all of the file, and others may be
 // waiting for it, because its reference travels separately, in an edit or a message.
 
-import { backoffMs } from '../../../../protocol/core/base/backoff.ts'
+import { backoffMs, QUOTA_RETRY_MS } from '../../../../protocol/core/base/backoff.ts'
 import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
-import { QUOTA_RETRY_MS } from '../../../../protocol/core/edge/budget/quota.ts'
 import { problemError } from '../../../../protocol/features/documents/problems.ts'
 import { getFeatureHost } from '../../../host/index.ts'
 import {

@@ -10,17 +10,17 @@ import { quotaError } from './quota.ts'
 /** A report has this in place of a client's address, which no client can choose. */
 export const DISK_REPORTER = 'disk-watch'
 
-/** The flag is global, because the wrapper has its own copy of this module. */
-const IS_NEARLY_FULL = Symbol.for('waypost.isDiskNearlyFull')
+let isNearlyFull = () => false
 
-export function setDiskNearlyFull(isNearlyFull: boolean): void {
-  Reflect.set(globalThis, IS_NEARLY_FULL, isNearlyFull)
+/** The Worker calls this as it loads. */
+export function setDiskCheck(check: () => boolean): void {
+  isNearlyFull = check
 }
 
 /** Writes that add no bytes go on, as do those that delete a document or end someone's access. */
 export function findDiskRefusal(payer: Payer, cost: { readonly bytes: number }): Error | undefined {
   const mayUseReserve = isAccount(payer) && splitAccount(payer).mayUseReserve
-  const isRefused = Reflect.get(globalThis, IS_NEARLY_FULL) && cost.bytes > 0 && !mayUseReserve
+  const isRefused = isNearlyFull() && cost.bytes > 0 && !mayUseReserve
 
   return isRefused ? quotaError("the edge's disk is nearly full") : undefined
 }

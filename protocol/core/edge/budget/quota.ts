@@ -3,9 +3,6 @@
 // their message, because an error loses its class and properties when it is thrown across a
 // Durable Object call.
 
-/** How long a refused client waits, because the operator may raise a quota at any time. */
-export const QUOTA_RETRY_MS = 60_000
-
 const PREFIX = 'quota: '
 /**
  * Cloudflare's wording, as in "Exceeded allowed rows written in Durable Objects free tier."
