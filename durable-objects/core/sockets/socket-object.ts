@@ -6,7 +6,6 @@
 import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject } from '../edge-object.ts'
 import type { Refusal } from '../feature.ts'
@@ -14,7 +13,6 @@ import { tracedFetch } from '../tracing.ts'
 import type { RenewalOutcome } from './leased-sockets.ts'
 import type { SocketBans, SocketSettings } from './sockets.ts'
 import { refuseOtherRouter, Upgrade } from './upgrade.ts'
-import { closeWith } from './websocket.ts'
 
 /** What this class needs of `LeasedSockets` or `CompatSockets`. */
 interface ObjectSockets {
@@ -39,25 +37,6 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
    * minification.
    */
   protected abstract readonly className: string
-
-  /**
-   * At a limit on reads, such as the spending limit, an object cannot wake up. Its sockets would
-   * stay open while their messages are dropped, so we tell their clients why.
-   */
-  constructor(ctx: DurableObjectState, env: Settings) {
-    try {
-      super(ctx, env)
-    } catch (error) {
-      const problem = findQuotaProblem(error)
-      if (problem !== undefined) {
-        for (const socket of ctx.getWebSockets()) {
-          closeWith(socket, 'quota', 0, problem)
-        }
-      }
-
-      throw error
-    }
-  }
 
   /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
   protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>

@@ -48,7 +48,7 @@ const SCENARIOS: readonly Scenario[] = [
   { name: 'written rows', limits: { rowsWritten: 0 }, hibernates: true },
   { name: 'storage', limits: { storedBytes: 0 } },
   { name: 'SQL, while objects are awake', limits: NO_SQL },
-  { name: 'SQL, while objects hibernate', limits: NO_SQL, hibernates: true },
+  { name: 'SQL, while objects hibernate', limits: NO_SQL, hibernates: true, refusesFrames: false },
   { name: 'Worker requests', limits: { workerRequests: 0 }, refusesFrames: false },
 ]
 
@@ -109,7 +109,9 @@ async function reachAndLift({ name, limits, hibernates, refusesFrames = true }: 
     await expect
       .poll(() => bob.heard, { message: name })
       .toEqual(expect.arrayContaining([...confirmed, 'after', 'news']))
-    await expect.poll(carol.messages, { message: name }).toEqual(['before', `after${LARGE}`])
+    await expect
+      .poll(carol.messages, { ...RECOVERY, message: name })
+      .toEqual(['before', `after${LARGE}`])
 
     await ada.waypost.close()
     await edge.evict()
