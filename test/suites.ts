@@ -30,6 +30,7 @@ const LONGER = [
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
   'contract/{durability,readiness,devices,outcomes}.sim',
+  'project/refused-writes.sim',
   'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',
   'core/success.worker',
   'dag/dag.sim',

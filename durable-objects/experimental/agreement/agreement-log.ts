@@ -236,6 +236,16 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
+  #transaction<Result>(work: () => Result): Result {
+    const earlierCount = this.#broadcasts.length
+    try {
+      return this.ctx.storage.transactionSync(work)
+    } catch (error) {
+      this.#broadcasts.splice(earlierCount)
+      throw error
+    }
+  }
+
   #enqueueFrame(socket: WebSocket, bytes: Uint8Array): Promise<void> {
     return this.#budget.runCharged((charge) =>
       this.#enqueue((log) => this.#receive(log, socket, bytes, charge)),
@@ -260,6 +270,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       budget: this.#budget,
       broadcast: (frame, to) => this.#broadcasts.push({ frame, to }),
       onDecision: (proposal) => this.#applyBan(proposal),
+      transaction: (work) => this.#transaction(work),
     })
 
     if (this.#log.ledger === undefined) {

@@ -295,10 +295,7 @@ export class LogStore {
     this.#saveBackups(afterAdminVisit(this.#backups, nowMs))
   }
 
-  /**
-   * Replaces the start of the log with a checkpoint.
-   * Cloudflare commits all writes of one event atomically.
-   */
+  /** Replaces the start of the log with a checkpoint. Call this in a transaction. */
   compact(checkpointEntry: LogEntry, parts: readonly Uint8Array[], nowMs: number): void {
     const spansBefore = this.#spans
 
@@ -389,8 +386,8 @@ export class LogStore {
 
   #saveBackups(backups: Backups<LogSpan>): void {
     if (backups !== this.#backups) {
-      this.#backups = backups
       this.#rows.put('backups', backups)
+      this.#backups = backups
     }
   }
 

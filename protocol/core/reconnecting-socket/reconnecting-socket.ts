@@ -15,7 +15,7 @@
 // sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
 // loop.
 
-import { backoffMs } from '../base/backoff.ts'
+import { backoffMs, QUOTA_RETRY_MS } from '../base/backoff.ts'
 import { lookUpName } from '../base/formats/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
@@ -76,6 +76,12 @@ export const PASS_RENEWAL_RETRY_MS = 60_000
  * up. A few refusals are normal while a new secret propagates through the edge.
  */
 export const PASS_REFUSALS_MAX = 2
+
+/**
+ * After this many retries, which take about a minute, a quota counts as lasting. We then retry less
+ * often, or ten open pages would also use up the Free plan's requests.
+ */
+const QUICK_QUOTA_RETRIES = 16
 
 /** Refusals that are always permanent, so the machine does not retry. */
 const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
@@ -400,6 +406,10 @@ export class ReconnectingSocket {
     }
 
     this.#passRefusalCount = 0
+
+    if (refusal === 'quota' && this.#retryCount >= QUICK_QUOTA_RETRIES) {
+      return this.#scheduleRetry(nowMs, QUOTA_RETRY_MS)
+    }
 
     // The edge uses the normal code only to answer a close. We did not ask for this one, so the
     // browser did, probably because the page is navigating away. We give it time to do so.

@@ -11,7 +11,7 @@
 // 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement stays pending, across restarts, until the sender's mailbox stores it.
 
-import { backoffMs } from '../../core/base/backoff.ts'
+import { backoffMs, QUOTA_RETRY_MS } from '../../core/base/backoff.ts'
 import { PRIORITIES } from '../../core/base/containers/priority-queue.ts'
 import { concat } from '../../core/base/formats/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
@@ -499,13 +499,17 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #onAckAttemptEnded({ from, sequenceId, revision, isDone }: AckAttemptEnded, nowMs: number): void {
+  #onAckAttemptEnded(
+    { from, sequenceId, revision, outcome }: AckAttemptEnded,
+    nowMs: number,
+  ): void {
     const sequence = this.#findSequence(from, sequenceId)
     const pending = sequence && this.#pendingAcks.get(sequence)
     if (sequence === undefined || pending === undefined) {
       return
     }
 
+    const isDone = outcome === 'done'
     if (isDone && revision === sequence.revision) {
       sequence.isAckOwed = false
       this.#pendingAcks.delete(sequence)
@@ -514,8 +518,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
 
     // The attempt has failed, or the sequence has changed meanwhile.
+    const delayMaxMs = outcome === 'outage' ? QUOTA_RETRY_MS : ACK_RETRY_MAX_MS
     pending.failures = isDone ? 0 : pending.failures + 1
-    pending.sendAtMs = nowMs + backoffMs(pending.failures, MAIL_ACK_DELAY_MS, ACK_RETRY_MAX_MS)
+    pending.sendAtMs = nowMs + backoffMs(pending.failures, MAIL_ACK_DELAY_MS, delayMaxMs)
   }
 
   #sendAck(sequence: InboxSequence): void {
