@@ -9,7 +9,6 @@ import { type PassSecrets, passSecret } from '../../../protocol/core/admission/p
 import { lazy, SerialQueue, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { FULL_BUCKET } from '../../../protocol/core/base/token-bucket.ts'
 import { type Ed25519Key, nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
-import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -409,8 +408,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
   }
 
   #reportMetrics(input: RelayInput<WebSocket>, nowMs: number): void {
-    const payer =
-      'socket' in input ? fromStoredPayer(this.sockets.tagsOf(input.socket)) : UNATTRIBUTED_PAYER
+    const payer = 'socket' in input ? fromStoredPayer(this.sockets.tagsOf(input.socket)) : undefined
     const isActivity = input.kind !== 'frame' || !isSweep(input.frame)
     if (isActivity) {
       this.#reporter?.observe(this.#machine, payer, nowMs)

@@ -2,6 +2,7 @@
 // reports. It calls `observe` while it is handling other events, so reporting never wakes it.
 
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
+import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import type { TopicAddress } from '../../../protocol/features/topics/address.ts'
 import type { Relay } from '../../../protocol/features/topics/relay/machine.ts'
@@ -17,6 +18,8 @@ const WINDOW_MIN_MS = 10_000
 
 interface Memory {
   lastSummary?: TopicSummary
+  /** The client that was active last. It also pays for reports that no client has caused. */
+  payer?: Payer | undefined
   /** When the current measurement window began, and the messages since then. */
   window: { readonly atMs: number; messageCount: number }
 }
@@ -61,9 +64,10 @@ export class TopicReporter {
    * sent when the number of relay objects changes, or when the number of subscribers changes by
    * over 10%.
    */
-  observe({ tree, messageCount }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
+  observe({ tree, messageCount }: Relay<WebSocket>, payer: Payer | undefined, nowMs: number): void {
     const { topicSize: size, subtreeObjects: objects, regions } = tree
     const { everyMs } = this.#reporter
+    this.#memory.payer = payer ?? this.#memory.payer
 
     const newlySeen = messageCount - this.#seenMessages
     this.#memory.window.messageCount += newlySeen
@@ -98,6 +102,6 @@ export class TopicReporter {
       reportedAtMs: nowMs,
     }
 
-    this.#reporter.scheduleReport(payer)
+    this.#reporter.scheduleReport(this.#memory.payer ?? UNATTRIBUTED_PAYER)
   }
 }

@@ -94,7 +94,7 @@ it('drops reports beyond an allowance without a timer, says so, and keeps remova
   await deployedWith({ USER_BUDGET_SCALE: 1 }, () => report('early', { size: 1 }))
   expect(await health()).toMatchObject({ incomplete: false })
 
-  // Every report is now sampled, and so counts as seventeen rows.
+  // Every report is now sampled, and so counts as at least seventeen rows.
   using _random = vi.spyOn(Math, 'random').mockReturnValue(0)
   for (let sent = 0; sent < 60; sent++) {
     await report('early', { size: 1 })
