@@ -73,8 +73,11 @@ export interface DirectoryService
 
 // ---- finding a shard ----------------------------------------------------------------------------
 
-/** The number of shards in each network. Changing it would hide the existing entries. */
-const SHARDS = 64
+/**
+ * The number of shards in each network. Changing it would hide the existing entries. Nothing goes
+ * through all shards, and backups learn of one only at its first write, so empty ones cost nothing.
+ */
+const SHARDS = 1_024
 
 /** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
 function shardName(network: string, key: string): string {

@@ -170,3 +170,10 @@ it('keeps a client open that removes itself, even if another removal fails meanw
 
   expect(close).not.toHaveBeenCalled()
 })
+
+it('stores a user in two shards, and starts no empty one', async () => {
+  await joinLobby(await open('ada'))
+
+  const shards = [...team.edge.objects].filter(([key]) => key.endsWith('#users'))
+  expect(shards.map(([, { storage }]) => storage.rowsWritten > 0)).toEqual([true, true])
+})
