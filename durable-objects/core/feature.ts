@@ -8,6 +8,7 @@ import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import type { RoomEffect } from '../../protocol/rooms/server/host-interface.ts'
@@ -31,6 +32,11 @@ export interface ObjectFeature {
    * revocation.
    */
   checkGrant?(question: GrantQuestion): Promise<GrantStatus>
+  /**
+   * Brings the ban of an enrolled peer to the objects that have asked `checkGrant`. Resolves to the
+   * number that have not confirmed it.
+   */
+  announceBan?(ban: BanNotice): Promise<number>
   /** Returns undefined if the feature has nothing to do in this room. */
   observeRoom?(room: ObservedRoom): RoomObserver | undefined
   /**
@@ -52,6 +58,14 @@ export interface GrantQuestion {
   readonly network: string
   readonly object: ObjectAddress
   readonly grant: Grant
+}
+
+export interface BanNotice {
+  readonly env: ServiceEnv
+  readonly network: string
+  readonly id: PeerId
+  /** An object that the peer joins after this time finds out about the ban by itself. */
+  readonly knownEverywhereAtMs: number
 }
 
 /** The code that a feature runs inside another object, such as the backup code in a mailbox. */
@@ -83,6 +97,8 @@ export interface Refusal {
 export interface ConnectedPeer {
   readonly peer: Uint8Array
   readonly payer: Payer
+  /** True if `ObjectFeature.announceBan` reaches this peer's socket. */
+  readonly isEnrolled: boolean
 }
 
 /** An object whose `refreshBans` method is called when one of its peers is banned. */
@@ -108,7 +124,7 @@ export interface PeerGuard {
   /** Called when a connected peer sends something to other peers. */
   onPeerActive(peer: Uint8Array): void
   /** Called when a peer's message is dropped, or causes its connection to be closed. */
-  onDropped(peer: Uint8Array, reason: string): void
+  onDropped(peer: Uint8Array, reason: string, payer: Payer): void
 }
 
 /**

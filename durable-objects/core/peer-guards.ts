@@ -1,5 +1,6 @@
 // Combines the `PeerGuard` of each enabled feature that can ban peers, such as the blacklist.
 
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { BanRecipient, ConnectedPeer, PeerGuard, Refusal, SocketHost } from './feature.ts'
 
@@ -45,9 +46,9 @@ export class PeerGuards implements PeerGuard {
     }
   }
 
-  onDropped(peer: Uint8Array, reason: string): void {
+  onDropped(peer: Uint8Array, reason: string, payer: Payer): void {
     for (const guard of this.#all) {
-      guard.onDropped(peer, reason)
+      guard.onDropped(peer, reason, payer)
     }
   }
 }

@@ -100,7 +100,7 @@ export class DhtShard extends EdgeObject<ShardEnv> {
 
     return new Promise((resolve, reject) => {
       const reply: ReplyToWorker = (answers, quotaError) => {
-        this.#recordAnswers(requests, answers)
+        this.#recordAnswers(requests, answers, payer)
         if (quotaError === undefined) {
           resolve(answers)
         } else {
@@ -198,7 +198,11 @@ export class DhtShard extends EdgeObject<ShardEnv> {
   }
 
   /** Counts the answers in the metrics, and reports each refused write against its sender. */
-  #recordAnswers(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
+  #recordAnswers(
+    requests: readonly ShardRequest[],
+    answers: readonly ShardAnswer[],
+    payer: Payer,
+  ): void {
     this.#loadOnce().monitor.recordAnswers(requests, answers)
 
     for (const [index, answer] of answers.entries()) {
@@ -208,7 +212,7 @@ export class DhtShard extends EdgeObject<ShardEnv> {
 
       const writer = findWriter(requests[index])
       if (writer !== undefined) {
-        this.#guards.onDropped(writer, answer.reason)
+        this.#guards.onDropped(writer, answer.reason, payer)
       }
     }
   }

@@ -76,7 +76,6 @@ export class Connections implements MemberDirectory {
     )
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
-      bindingForBans: 'ROOMS',
       version: RECORD_VERSION,
       restore: (attachment, socket) => this.#restore(attachment, socket),
       store,

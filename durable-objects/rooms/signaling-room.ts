@@ -308,7 +308,7 @@ export class SignalingRoom extends RoomServer<Settings> {
     this.#batcher.end()
 
     if (input.kind === 'message' || input.kind === 'text') {
-      this.#reportConduct(input.from.peer, effects)
+      this.#reportConduct(input.from, effects)
     }
 
     this.#notifyObservers(effects, nowMs)
@@ -501,16 +501,16 @@ export class SignalingRoom extends RoomServer<Settings> {
   }
 
   /** The features that ban peers judge a member's message by the effects that it has had. */
-  #reportConduct(peer: Uint8Array, effects: readonly RoomEffect[]): void {
+  #reportConduct(member: Member, effects: readonly RoomEffect[]): void {
     const { guards } = this.sockets.bans
 
     for (const effect of effects) {
       if (effect.kind === 'drop') {
-        guards.onDropped(peer, effect.reason)
+        guards.onDropped(member.peer, effect.reason, this.#connections.payerOf(member))
       }
 
       if (effect.kind === 'remove' && effect.code === 'flooding') {
-        guards.onDropped(peer, effect.code)
+        guards.onDropped(member.peer, effect.code, this.#connections.payerOf(member))
       }
     }
 
@@ -518,7 +518,7 @@ export class SignalingRoom extends RoomServer<Settings> {
       ({ kind }) => kind === 'send' || kind === 'sendAll' || kind === 'drop',
     )
     if (isActive) {
-      guards.onPeerActive(peer)
+      guards.onPeerActive(member.peer)
     }
   }
 
@@ -573,7 +573,7 @@ export class SignalingRoom extends RoomServer<Settings> {
     }
 
     this.#countDrop(reason, 1, nowMs)
-    this.sockets.bans.guards.onDropped(from.peer, reason)
+    this.sockets.bans.guards.onDropped(from.peer, reason, this.#connections.payerOf(from))
   }
 }
 

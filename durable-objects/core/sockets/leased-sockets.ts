@@ -16,6 +16,7 @@ import {
 import { type Lease, renewalMarginMs } from '../../../protocol/core/access/lease.ts'
 import { RENEW_LEASE_PREFIX } from '../../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
+import { BINDINGS_FOR_BANS } from './socket-holders.ts'
 import { PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
 import type { SocketRequest, Upgrade } from './upgrade.ts'
@@ -84,6 +85,10 @@ export class LeasedSockets<State> extends Sockets<State> {
     return this.#store.leaseOf(socket)
   }
 
+  override isEnrolled(socket: WebSocket): boolean {
+    return this.leaseOf(socket)?.grant?.isEnrolled === true
+  }
+
   // ---- new sockets
 
   override createTags(request: SocketRequest, extraTags: Tags): Tags {
@@ -96,15 +101,17 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.beginLease(upgrade.socket, upgrade.lease)
   }
 
-  /** Admits a new socket at once, and checks in the background that its grant is not revoked. */
+  /** Admits a new socket at once, and checks in the background for a ban or a revocation. */
   beginLease(socket: WebSocket, lease: Lease | undefined): void {
-    if (lease === undefined) {
-      return
+    if (lease !== undefined) {
+      this.#replaceLease(socket, startLease(lease))
     }
 
-    this.#replaceLease(socket, startLease(lease))
+    if (BINDINGS_FOR_BANS.includes(this.#options.binding)) {
+      this.bans.noteConnected(socket)
+    }
 
-    if (lease.grant !== undefined) {
+    if (lease?.grant !== undefined) {
       this.#pendingChecks.set(socket, this.#checkGrant(socket, lease.peer, lease.grant))
     }
   }

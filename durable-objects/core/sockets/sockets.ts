@@ -25,6 +25,7 @@ import type { RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ConnectedPeer, Refusal, SocketHost } from '../feature.ts'
 import { PeerGuards } from '../peer-guards.ts'
 import type { TraceSettings } from '../tracing.ts'
+import { BINDINGS_FOR_BANS } from './socket-holders.ts'
 import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import type { SocketRequest, Upgrade } from './upgrade.ts'
@@ -47,11 +48,8 @@ export interface SocketOptions<State> {
   readonly countsOnlyOpenSockets?: boolean
   /** Maximum time that a client may go without pinging. Used by `isSilent` and `sweep`. */
   readonly silenceMs?: number
-  /**
-   * With the binding of the object's class, a ban reaches the object at once, for the price of a
-   * call and a row for each new peer. Otherwise it takes effect at a later message.
-   */
-  readonly bindingForBans?: string
+  /** The binding of the object's class, through which a ban can reach it. */
+  readonly binding?: string
   /** Rebuilds a socket's state from its attachment. By default, the attachment is the state. */
   restore?(attachment: unknown, socket: WebSocket): State | undefined
   /** Closes a socket and tells its client why. By default, it sends Waypost's refusal frame. */
@@ -161,6 +159,11 @@ export class Sockets<State> {
     return tags
   }
 
+  /** Returns true if the socket's peer is a user's identity. Only a lease can say so. */
+  isEnrolled(_socket: WebSocket): boolean {
+    return false
+  }
+
   // ---- accepting sockets
 
   /**
@@ -242,10 +245,6 @@ export class Sockets<State> {
   track(socket: WebSocket, state: State, attachment: unknown = state): void {
     this.#store.writeAttachment(socket, attachment)
     this.#open.set(socket, state)
-
-    if (this.#options.bindingForBans !== undefined) {
-      this.bans.noteConnected(socket)
-    }
   }
 
   /** Writes the attachment, unless the socket has been removed. */
@@ -519,19 +518,19 @@ export class Sockets<State> {
  */
 export class SocketBans {
   readonly guards: PeerGuards
-  readonly #sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'close'>
+  readonly #sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'isEnrolled' | 'close'>
   readonly #onPeerBanned: ((peer: Uint8Array) => void) | undefined
   /** Saves decoding a socket's `peer` tag for every frame. */
   readonly #peers = new WeakMap<WebSocket, Uint8Array | undefined>()
 
   constructor(
-    sockets: Pick<Sockets<unknown>, 'all' | 'find' | 'tagsOf' | 'close'>,
+    sockets: Pick<Sockets<unknown>, 'all' | 'find' | 'tagsOf' | 'isEnrolled' | 'close'>,
     host: Omit<SocketHost, 'close'>,
-    options: Pick<SocketOptions<unknown>, 'bindingForBans' | 'onPeerBanned'>,
+    options: Pick<SocketOptions<unknown>, 'binding' | 'onPeerBanned'>,
   ) {
-    const { bindingForBans: binding, onPeerBanned } = options
+    const { binding = '', onPeerBanned } = options
     const listPeers = () => [...sockets.all.keys()].flatMap((each) => this.#describe(each) ?? [])
-    const recipient = binding === undefined ? undefined : { binding, listPeers }
+    const recipient = BINDINGS_FOR_BANS.includes(binding) ? { binding, listPeers } : undefined
 
     this.#sockets = sockets
     this.#onPeerBanned = onPeerBanned
@@ -579,13 +578,14 @@ export class SocketBans {
   noteDropped(socket: WebSocket, reason: string): void {
     const peer = this.#peerOf(socket)
     if (peer !== undefined) {
-      this.guards.onDropped(peer, reason)
+      this.guards.onDropped(peer, reason, fromStoredPayer(this.#sockets.tagsOf(socket)))
     }
   }
 
   #describe(socket: WebSocket): ConnectedPeer | undefined {
     const peer = this.#peerOf(socket)
-    return peer && { peer, payer: fromStoredPayer(this.#sockets.tagsOf(socket)) }
+    const payer = fromStoredPayer(this.#sockets.tagsOf(socket))
+    return peer && { peer, payer, isEnrolled: this.#sockets.isEnrolled(socket) }
   }
 
   /** A third-party client has no peer id if both its user and its IP address are unknown. */

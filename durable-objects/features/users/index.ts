@@ -32,12 +32,13 @@ import {
 import {
   type DirectoryService,
   directoryShard,
+  findOwner,
   type UserState,
 } from '../../../protocol/features/users/shards.ts'
 import { addVoucher } from '../../../protocol/features/users/vouchers.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
 import { markStored } from '../../core/storage-events.ts'
-import { type ObjectBindings, SocketIndex } from './socket-index.ts'
+import { SocketIndex } from './socket-index.ts'
 
 const SERVER_ROOMS_PREFIX = 'server/rooms/'
 
@@ -58,7 +59,7 @@ class DirectoryShard implements DirectoryService {
   /** Lists the Durable Objects in which each user has sockets, up to a limit per user. */
   readonly #sockets: SocketIndex
 
-  constructor(ctx: DurableObjectState, env: ObjectBindings) {
+  constructor(ctx: DurableObjectState, env: object) {
     this.#storage = ctx.storage
     this.#sockets = new SocketIndex(ctx.storage.kv, env)
   }
@@ -276,15 +277,19 @@ class DirectoryShard implements DirectoryService {
 
   /** Checks the token (`grant`) with which a socket was admitted to another Durable Object. */
   async checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus> {
-    const status = this.#checkGrantNow(grant, object)
+    let status = this.#checkGrantNow(grant, object)
 
     // `busy` means that the user's list of objects is full. We drop some unused ones, and retry.
     if (status === 'busy') {
       await this.#sockets.dropUnused(grant.userId)
-      return this.#checkGrantNow(grant, object)
+      status = this.#checkGrantNow(grant, object)
     }
 
-    return status
+    if (status !== 'valid') {
+      return status
+    }
+
+    return (await this.#sockets.repeatRecentBan(grant.userId, object)) ? 'valid' : 'busy'
   }
 
   /**
@@ -310,6 +315,10 @@ class DirectoryShard implements DirectoryService {
     // of older identities were closed by the revocations that followed their own replacement.
     const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
     return this.#sockets.recheck({ userId, peerIds })
+  }
+
+  announceBan(userId: string, knownEverywhereAtMs: number): Promise<number> {
+    return this.#sockets.announceBan(userId, knownEverywhereAtMs)
   }
 
   // ---- records that exist once in a network, each in one fixed shard ----------------------------
@@ -350,4 +359,13 @@ export const users: ObjectFeature = {
   services: { users: DirectoryShard },
   checkGrant: ({ env, network, grant, object }) =>
     directoryShard(env, network, grant.userId).checkGrant(grant, object),
+
+  async announceBan({ env, network, id, knownEverywhereAtMs }) {
+    const owner = await findOwner(env, network, id)
+    if (owner === undefined || owner.isErased) {
+      return 0
+    }
+
+    return directoryShard(env, network, owner.userId).announceBan(owner.userId, knownEverywhereAtMs)
+  },
 }

@@ -1,5 +1,5 @@
 // Lists the Durable Objects (rooms, documents and so on) in which each user may have sockets, so
-// that a revocation can reach them.
+// that a revocation or a ban can reach them.
 //
 // A user's list is one row, which is written only when an object is new to it. Objects do not
 // report that a socket has closed, so returning to the same rooms and documents writes nothing.
@@ -9,30 +9,16 @@
 // Invariant: once we have told an object that a socket's token is valid, that object stays on the
 // user's list for as long as it has the socket.
 
-import type {
-  ObjectAddress,
-  RevokedUser,
-  SocketHolder,
+import {
+  includesObject,
+  type ObjectAddress,
+  type RevokedUser,
 } from '../../../protocol/core/access/grant.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
-import type { Remote } from '../../../protocol/core/edge/service-object.ts'
 import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
-import { logFailure } from '../../core/log-failure.ts'
-import { retryOnce } from '../../core/object-calls.ts'
+import { callHolder, type HolderCall, refreshBansIn } from '../../core/sockets/socket-holders.ts'
 
 /** How many objects of a full list are asked whether they still belong on it. */
 const SAMPLE_SIZE = 32
-/** This is shorter than the time for which the Worker waits for us. */
-const CALL_TIMEOUT_MS = 8_000
-
-type SocketObject = Remote<SocketHolder>
-
-export type ObjectBindings = Readonly<Record<string, { getByName(name: string): SocketObject }>>
-
-/** The call of a survey. It resolves to whether the object still has a socket of the user. */
-type SurveyCall = (object: SocketObject) => Promise<boolean>
-
-type SurveyAnswer = 'in-use' | 'unused' | 'unreachable'
 
 interface Survey {
   readonly userId: string
@@ -45,19 +31,15 @@ interface Survey {
 
 const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
 
-function includesObject(
-  objects: readonly ObjectAddress[],
-  { binding, name }: ObjectAddress,
-): boolean {
-  return objects.some((object) => object.name === name && object.binding === binding)
-}
+/** Holds the time until which an object may not know of the user's latest ban. */
+const banKey = (userId: string) => `ban/${JSON.stringify(userId)}`
 
 export class SocketIndex {
   readonly #kv: SyncKvStorage
-  readonly #env: ObjectBindings
+  readonly #env: object
   readonly #surveys = new Set<Survey>()
 
-  constructor(kv: SyncKvStorage, env: ObjectBindings) {
+  constructor(kv: SyncKvStorage, env: object) {
     this.#kv = kv
     this.#env = env
   }
@@ -108,25 +90,36 @@ export class SocketIndex {
     return answers.filter((answer) => answer === 'unreachable').length
   }
 
+  /** Brings a ban to the listed objects. Resolves to the number that have not confirmed it. */
+  announceBan(userId: string, knownEverywhereAtMs: number): Promise<number> {
+    this.#kv.put(banKey(userId), knownEverywhereAtMs)
+    return refreshBansIn(this.#env, this.#readList(userId))
+  }
+
+  /** Brings a recent ban to an object that has just been added. Resolves to false on failure. */
+  async repeatRecentBan(userId: string, object: ObjectAddress): Promise<boolean> {
+    const isRecent = Date.now() < (this.#kv.get<number>(banKey(userId)) ?? 0)
+    return !isRecent || (await refreshBansIn(this.#env, [object])) === 0
+  }
+
   /** Deletes the user's list. A socket that renews its lease puts its object back on it. */
   forget(userId: string): void {
     this.#kv.delete(socketsKey(userId))
+    this.#kv.delete(banKey(userId))
   }
 
   /** Calls the objects, and drops those that have no socket. An unreachable one stays listed. */
-  async #survey(
-    userId: string,
-    objects: readonly ObjectAddress[],
-    call: SurveyCall,
-  ): Promise<SurveyAnswer[]> {
+  async #survey(userId: string, objects: readonly ObjectAddress[], hasSockets: HolderCall) {
     const survey: Survey = { userId, withNewSocket: [] }
 
     this.#surveys.add(survey)
-    const answers = await Promise.all(objects.map((object) => this.#ask(object, call)))
+    const answers = await Promise.all(
+      objects.map((object) => callHolder(this.#env, object, hasSockets)),
+    )
     this.#surveys.delete(survey)
 
     const unused = objects
-      .filter((_, index) => answers[index] === 'unused')
+      .filter((_, index) => answers[index] === false || answers[index] === 'gone')
       .filter((object) => !includesObject(survey.withNewSocket, object))
 
     if (unused.length > 0) {
@@ -135,23 +128,6 @@ export class SocketIndex {
     }
 
     return answers
-  }
-
-  async #ask({ binding, name }: ObjectAddress, call: SurveyCall): Promise<SurveyAnswer> {
-    // The feature of this object may have been switched off since.
-    const namespace = this.#env[binding]
-    if (namespace === undefined) {
-      return 'unused'
-    }
-
-    try {
-      const calling = retryOnce(() => call(namespace.getByName(name)))
-      const answer = calling.then((hasSockets): SurveyAnswer => (hasSockets ? 'in-use' : 'unused'))
-      return await withDeadline(answer, CALL_TIMEOUT_MS, () => 'unreachable' as const)
-    } catch (error) {
-      logFailure(`could not ask ${binding} about a user's sockets`, error)
-      return 'unreachable' // This makes a revocation fail, so that its caller repeats it.
-    }
   }
 
   #readList(userId: string): ObjectAddress[] {

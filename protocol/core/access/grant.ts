@@ -9,6 +9,8 @@ export interface Grant {
   readonly userId: string
   readonly issuedAtMs: number
   readonly loggedInAtMs?: number | undefined
+  /** True if the socket's peer is the user's identity, so that its ban can find the user. */
+  readonly isEnrolled?: boolean
 }
 
 /** `busy` means that the user has sockets in too many objects. */
@@ -31,9 +33,18 @@ export interface ObjectAddress {
   readonly name: string
 }
 
-/** The methods that every object with sockets has. Both return true if the user has one there. */
+export function includesObject(
+  objects: readonly ObjectAddress[],
+  { binding, name }: ObjectAddress,
+): boolean {
+  return objects.some((object) => object.name === name && object.binding === binding)
+}
+
+/** The methods of an object with sockets. The first two return true if the user has one there. */
 export interface SocketHolder {
   hasSocketsOf(userId: string): boolean
   /** Makes the user's sockets prove their access again, and closes those that cannot. */
   recheckSockets(user: RevokedUser): boolean | Promise<boolean>
+  /** Makes a room or a document apply the current bans. Resolves to false if that has failed. */
+  refreshBans(): Promise<boolean>
 }

@@ -33,6 +33,11 @@ interface UserService {
    * Resolves to the number of objects that could not be reached.
    */
   recheckSockets(userId: string): Promise<number>
+  /**
+   * Brings a ban to the recorded objects, and to those that are recorded before the given time.
+   * Resolves to the number of objects that have not confirmed it.
+   */
+  announceBan(userId: string, knownEverywhereAtMs: number): Promise<number>
 }
 
 /** The calls to the shard of a peer id. */

@@ -272,7 +272,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
 
   const blacklist = blacklistClient(team.edge.env as unknown as ServiceEnv, 'default')
   const report = { peer: parsePeerId(thief.waypost.id), counts: { flooding: 100 } }
-  team.edge.realm.run(() => void blacklist.reportOffences(report))
+  team.edge.realm.run(() => void blacklist.reportOffences(report, 'local'))
   await thief.run(flood)
   await team.advance(40 * SECOND)
   expect(await errorCode(join(laptop))).toBe('not-allowed')
@@ -295,7 +295,7 @@ it('closes the silent document of a peer that is banned elsewhere', async () => 
 
   const blacklist = blacklistClient(team.edge.env as unknown as ServiceEnv, 'default')
   const report = { peer: parsePeerId(bob.waypost.id), counts: { flooding: 1 } }
-  team.edge.realm.run(() => void blacklist.reportOffences(report))
+  team.edge.realm.run(() => void blacklist.reportOffences(report, 'local'))
 
   await team.until(() => notes.state !== 'online', 1_000)
 })

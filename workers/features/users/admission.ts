@@ -67,7 +67,7 @@ export async function admitUser(
     return userRefusal('token-expired')
   }
 
-  c.set('grant', grant)
+  c.set('grant', { ...grant, isEnrolled: entry?.id === callerId })
   c.set('mayUseReserve', mayUseReserve(owner))
 
   return undefined

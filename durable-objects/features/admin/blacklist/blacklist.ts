@@ -2,21 +2,24 @@
 // to it and fetch its list (see index.ts), and administrators ban and unban peers.
 // protocol/features/admin/blacklist/machine.ts decides who is banned, and for how long.
 //
-// An attacker can trigger any number of bans by generating new keys, so automatic bans are stored
-// at a limited rate. Bans above that rate are enforced from memory, and end when the object
-// hibernates. A timer therefore keeps the object awake for one minute, which is the length of a
-// first ban.
+// An attacker can trigger any number of bans by generating new keys, so an automatic ban is charged
+// to the offender's allowance. One that is not paid for is enforced from memory, and ends when the
+// object hibernates. A timer therefore keeps the object awake for one minute, which is the length
+// of a first ban.
 //
 // The table `offenders` holds the machine's state. The table `published` holds the complete list of
 // bans in one row, so that a fetch reads only that row.
 
 import { eq } from 'drizzle-orm'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import { FULL_BUCKET, type Rate, take } from '../../../../protocol/core/base/token-bucket.ts'
-import { BUDGET_SCALE_SETTING } from '../../../../protocol/core/edge/budget/limits.ts'
+import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { STORED_BANS_RATE } from '../../../../protocol/features/admin/blacklist/limits.ts'
+import {
+  FETCH_PAUSE_MS,
+  LONG_COPY_AGE_MS,
+} from '../../../../protocol/features/admin/blacklist/limits.ts'
 import {
   type AdminBanDetails,
   BAN_LENGTHS_MS,
@@ -27,7 +30,12 @@ import {
   type BlacklistService,
 } from '../../../../protocol/features/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import { visitsClient } from '../../../../protocol/features/admin/blacklist/visits.ts'
+import {
+  ANY_PEER,
+  visitShardOf,
+  visitsClient,
+} from '../../../../protocol/features/admin/blacklist/visits.ts'
+import { EdgeObject } from '../../../core/edge-object.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 import { retryOnce } from '../../../core/object-calls.ts'
 import { Tables } from '../../../core/tables.ts'
@@ -37,17 +45,15 @@ import { offenders, published } from './schema.ts'
 const EMPTY_LIST: BanList = { version: '', peers: [] }
 const [FIRST_BAN_MS] = BAN_LENGTHS_MS
 /**
- * The storage key of the token bucket that limits how many automatic bans are stored. The bucket is
- * stored as the time at which it will be full again.
+ * A ban writes up to seven rows, but also makes every isolate download the list again. This price
+ * limits one payer to about a hundred bans a day.
  */
-const BUCKET_KEY = 'bansPaidUntilMs'
+const AUTOMATIC_BAN_COST = { rows: 60, bytes: 0, retentionDays: 0 }
 /** The primary key of the only row in the table `published`. */
 const ONLY_ROW_KEY = 1
 
 export class Blacklist implements BlacklistService {
   readonly #tables: Tables
-  readonly #kv: SyncKvStorage
-  readonly #rate: Rate
   readonly #env: ServiceEnv
   readonly #network: string
   /** The peers whose bans exist only in memory. */
@@ -59,31 +65,30 @@ export class Blacklist implements BlacklistService {
   #listWithUnstoredBans: BanList | undefined
   #loadedMachine: BlacklistMachine | undefined
 
-  constructor(ctx: DurableObjectState, env: ServiceEnv & { readonly BUDGET_SCALE?: string }) {
-    const scale = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE)
-    this.#rate = {
-      perSecond: STORED_BANS_RATE.perSecond * scale,
-      burst: STORED_BANS_RATE.burst * scale,
-    }
+  constructor(ctx: DurableObjectState, env: ServiceEnv) {
     this.#env = env
     this.#network = networkOfRoom(ctx.id.name ?? '')
-    this.#kv = ctx.storage.kv
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
   /** Records the offences, which may ban the peer. Returns the same as `getListIfChanged`. */
-  reportOffences({ peer, counts }: OffenceReport, knownListVersion?: string): BanList | undefined {
+  reportOffences(
+    { peer, counts }: OffenceReport,
+    payer: Payer,
+    knownListVersion?: string,
+  ): BanList | undefined {
     const id = peerIdText(peer)
     const effects = this.#machine.receive({ kind: 'offences', id, counts }, Date.now())
 
-    // Most offences only add to a weight in memory.
-    if (needsWrite(effects)) {
-      if (this.#takeWriteToken()) {
-        this.#store(id, effects)
-        this.#announce(peer, effects)
-      } else {
-        this.#keepInMemory(id, effects)
-      }
+    // Most offences only add to a weight in memory, but even that can evict another peer.
+    this.#deleteForgotten(effects)
+
+    if (findNewBan(effects) !== undefined) {
+      this.#unstoredBans.add(id)
+      this.#rebuildServedList()
+      this.#storeIfPaid(peer, payer, effects).catch((error) =>
+        logFailure('a ban could not be stored and announced', error),
+      )
     }
 
     return this.getListIfChanged(knownListVersion)
@@ -103,16 +108,14 @@ export class Blacklist implements BlacklistService {
     return this.#machine.listBans(Date.now())
   }
 
-  /**
-   * Returns undefined if the list is full. An administrator's changes are always stored, whatever
-   * the rate limit.
-   */
+  /** Returns undefined if the list is full. An administrator's changes are always stored. */
   ban(peer: Uint8Array, details: AdminBanDetails): Ban | undefined {
     const id = peerIdText(peer)
     const effects = this.#machine.receive({ kind: 'ban', id, details }, Date.now())
 
-    const ban = effects.find((effect) => effect.kind === 'banned')?.ban
+    const ban = findNewBan(effects)
     if (ban !== undefined) {
+      this.#deleteForgotten(effects)
       this.#store(id, effects)
     }
 
@@ -125,18 +128,48 @@ export class Blacklist implements BlacklistService {
 
     const wasBanned = effects.some(({ kind }) => kind === 'unbanned')
     if (wasBanned) {
+      this.#deleteForgotten(effects)
       this.#store(id, effects)
     }
 
     return wasBanned
   }
 
-  /** Brings an automatic ban to the peer's other objects. The Worker announces a manual one. */
-  #announce(peer: Uint8Array, effects: readonly BlacklistEffect[]): void {
-    if (changesBan(effects)) {
-      retryOnce(() => visitsClient(this.#env).announceBan(this.#network, peer)).catch((error) =>
-        logFailure('a ban could not be announced', error),
-      )
+  /** A user's identity may also have visits, from before it was enrolled. */
+  async announceBan(peer: Uint8Array): Promise<number> {
+    const env = this.#env
+    const network = this.#network
+    const knownEverywhereAtMs = Date.now() + LONG_COPY_AGE_MS + FETCH_PAUSE_MS
+    const notice = { env, network, id: peerIdText(peer), knownEverywhereAtMs }
+    const announceToVisitsOf = (visitor: Uint8Array) =>
+      visitsClient(env, visitShardOf(visitor)).announceBan(network, visitor)
+
+    // Strangers can add visits of any peer, so those objects need not confirm.
+    const [, ...failures] = await Promise.all([
+      announceToVisitsOf(ANY_PEER),
+      announceToVisitsOf(peer),
+      ...EdgeObject.features.map((feature) => feature.announceBan?.(notice) ?? 0),
+    ])
+
+    return failures.reduce((sum, count) => sum + count, 0)
+  }
+
+  async #storeIfPaid(
+    peer: Uint8Array,
+    payer: Payer,
+    effects: readonly BlacklistEffect[],
+  ): Promise<void> {
+    const budget = new Budget(this.#env, this.#network, Date.now, logFailure)
+    if (!(await budget.tryToPay(payer, AUTOMATIC_BAN_COST))) {
+      // A pending timer keeps the object from hibernating, which would end the ban early.
+      setTimeout(() => {}, FIRST_BAN_MS)
+      return
+    }
+
+    // The ban may have been lifted or replaced while we waited for the ledger.
+    if (this.findBan(peer) === findNewBan(effects)) {
+      this.#store(peerIdText(peer), effects)
+      await retryOnce(() => this.announceBan(peer))
     }
   }
 
@@ -155,22 +188,12 @@ export class Blacklist implements BlacklistService {
     return this.#loadedMachine
   }
 
-  /**
-   * Skips the writes for an input about this peer, so any ban that it now has is only in memory.
-   */
-  #keepInMemory(id: string, effects: readonly BlacklistEffect[]): void {
-    this.#unstoredBans.add(id)
-    this.#dropForgotten(effects)
-    this.#rebuildServedList()
-
-    // A pending timer keeps the object from hibernating, which would end the ban early.
-    setTimeout(() => {}, FIRST_BAN_MS)
-  }
-
-  #dropForgotten(effects: readonly BlacklistEffect[]): void {
+  /** This is free, because it can only delete rows that somebody has paid for. */
+  #deleteForgotten(effects: readonly BlacklistEffect[]): void {
     for (const effect of effects) {
       if (effect.kind === 'forget') {
         this.#unstoredBans.delete(effect.id)
+        this.#tables.read()?.delete(offenders).where(eq(offenders.id, effect.id)).run()
       }
     }
   }
@@ -180,28 +203,14 @@ export class Blacklist implements BlacklistService {
       this.#unstoredBans.size > 0 ? toBanList(this.listBans()) : undefined
   }
 
-  #takeWriteToken(): boolean {
-    const paidUntilMs = this.#kv.get<number>(BUCKET_KEY) ?? FULL_BUCKET
-    const token = take(paidUntilMs, this.#rate, 1, Date.now())
-    if (token.ok) {
-      this.#kv.put(BUCKET_KEY, token.paidUntilMs)
-    }
-
-    return token.ok
-  }
-
-  /** Writes the effects of an input about one peer, and then the list of all stored bans. */
+  /** Writes the peer's new record, if it has one, and then the list of all stored bans. */
   #store(id: string, effects: readonly BlacklistEffect[]): void {
     // If the peer had a ban in memory, the ban or unban that we store now supersedes it.
-    if (changesBan(effects)) {
-      this.#unstoredBans.delete(id)
-    }
+    this.#unstoredBans.delete(id)
 
     const db = this.#tables.write()
     for (const effect of effects) {
-      if (effect.kind === 'forget') {
-        db.delete(offenders).where(eq(offenders.id, effect.id)).run()
-      } else if (effect.kind === 'store') {
+      if (effect.kind === 'store') {
         const row = { id: effect.offender.id, offender: effect.offender }
         db.insert(offenders)
           .values(row)
@@ -214,18 +223,12 @@ export class Blacklist implements BlacklistService {
     const row = { one: ONLY_ROW_KEY, list: toBanList(storedBans) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
 
-    this.#dropForgotten(effects)
     this.#rebuildServedList()
   }
 }
 
-/** A new ban stores a row. An unban deletes one, and so does evicting a peer from a full table. */
-function needsWrite(effects: readonly BlacklistEffect[]): boolean {
-  return effects.some(({ kind }) => kind === 'store' || kind === 'forget')
-}
-
-function changesBan(effects: readonly BlacklistEffect[]): boolean {
-  return effects.some(({ kind }) => kind === 'banned' || kind === 'unbanned')
+function findNewBan(effects: readonly BlacklistEffect[]): Ban | undefined {
+  return effects.find((effect) => effect.kind === 'banned')?.ban
 }
 
 /**

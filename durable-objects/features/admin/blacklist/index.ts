@@ -3,10 +3,12 @@
 // A join must not wait for a second object, so peers are checked against the isolate's copy of the
 // list, and the copy is refreshed in the background. Whenever the copy changes, the object closes
 // the sockets of all banned peers. There is no timer, which would keep the object awake: a refresh
-// happens during a join or a message, or when the visit index announces a ban (visit-reporter.ts).
+// happens during a join or a message, or when a ban is announced to the object (blacklist.ts).
 // docs/decisions/0003-abuse.md lists the resulting delays.
 
+import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { NEVER } from '../../../../protocol/core/base/units.ts'
+import type { Payer } from '../../../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import {
@@ -17,6 +19,7 @@ import {
 } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
 import {
   FETCH_PAUSE_MS,
+  LIST_WAIT_MS,
   LONG_COPY_AGE_MS,
   MESSAGES_PER_CHECK,
   SHORT_COPY_AGE_MS,
@@ -81,9 +84,12 @@ class BlacklistGuard implements PeerGuard {
    */
   checkPeer(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
-    if (!this.#needsFetch(SHORT_COPY_AGE_MS)) {
+
+    // A recent ban is announced to a room or a document as soon as the peer has connected.
+    const mayUseOldCopy = this.#visits !== undefined && refusal === undefined
+    if (!this.#needsFetch(mayUseOldCopy ? LONG_COPY_AGE_MS : SHORT_COPY_AGE_MS)) {
       // The copy may miss a very recent ban of this peer, so `onPeerActive` will refresh it sooner.
-      this.#hasJoinSinceFetch = true
+      this.#hasJoinSinceFetch ||= !mayUseOldCopy
       return refusal
     }
 
@@ -95,7 +101,7 @@ class BlacklistGuard implements PeerGuard {
       return undefined
     }
 
-    return refreshed.then(() => this.#findRefusal(peer))
+    return withDeadline(refreshed, LIST_WAIT_MS, () => false).then(() => this.#findRefusal(peer))
   }
 
   /** Called for each message. An object that is busy, or has a new peer, keeps its copy fresher. */
@@ -115,7 +121,7 @@ class BlacklistGuard implements PeerGuard {
   }
 
   /** Counts a dropped frame against its sender, and reports the peer once its offences add up. */
-  onDropped(peer: Uint8Array, reason: string): void {
+  onDropped(peer: Uint8Array, reason: string, payer: Payer): void {
     const offence = toOffence(reason)
     if (offence === undefined) {
       return
@@ -124,7 +130,9 @@ class BlacklistGuard implements PeerGuard {
     const report = this.#offences.count(peer, offence)
     if (report !== undefined) {
       // The service answers a report with the current list, so this also serves as a refresh.
-      void this.#fetchAndEnforce(() => this.#service.reportOffences(report, this.#copy.version))
+      void this.#fetchAndEnforce(() =>
+        this.#service.reportOffences(report, payer, this.#copy.version),
+      )
     }
   }
 
@@ -143,7 +151,6 @@ class BlacklistGuard implements PeerGuard {
       return this.#needsFetch(maxAgeMs) && this.refresh()
     }
 
-    this.#hasJoinSinceFetch = false
     this.#enforce()
     return true
   }

@@ -1,140 +1,125 @@
-// The service that brings a new ban to the objects in which the peer may have a socket.
-// protocol/features/admin/blacklist/visits.ts explains what it stores.
+// One shard of the visit index (protocol/features/admin/blacklist/visits.ts). A peer has a row for
+// each period in which it has visited something, and that row lists the objects.
 
-import type { ObjectAddress } from '../../../../protocol/core/access/grant.ts'
+import { includesObject, type ObjectAddress } from '../../../../protocol/core/access/grant.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
-import { readScales, type ScaleSettings } from '../../../../protocol/core/edge/budget/limits.ts'
+import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
-  ANY_PEER,
-  addVisits,
-  rowOf,
-  toPeerPrefix,
-  VISIT_MS,
-  type Visit,
+  VISIT_PERIOD_MS,
   type Visitor,
   type VisitReceipt,
   type VisitService,
 } from '../../../../protocol/features/admin/blacklist/visits.ts'
 import { logFailure } from '../../../core/log-failure.ts'
-import { retryOnce } from '../../../core/object-calls.ts'
+import { refreshBansIn } from '../../../core/sockets/socket-holders.ts'
 
 const ROW_PREFIX = 'visits/'
 const LAST_BAN_KEY = 'lastBanAtMs'
-/** This is shorter than the time for which the Worker waits for us. */
-const CALL_TIMEOUT_MS = 8_000
-/** With a second attempt each, this fits the Free plan's limit of 1,000 calls per request. */
-const OBJECTS_CALLED_MAX = 500
+/** A row is written, and deleted within two days. */
+const VISIT_COST = { rows: 2, bytes: 0, retentionDays: 0 }
+/**
+ * Further visits of a peer in one period are refused. A ban calls the objects of two periods at
+ * most twice each, which fits the Free plan's limit of 1,000 calls per request.
+ */
+const ROW_VISITS_MAX = 250
+/** One alarm deletes this many rows, and leaves the rest to another, so that no call waits long. */
+const DELETIONS_MAX = 1_000
 
-type Bindings = Readonly<
-  Record<string, { getByName(name: string): { refreshBans(): Promise<boolean> } } | undefined>
->
+const currentPeriod = () => Math.floor(Date.now() / VISIT_PERIOD_MS)
+
+/** The padding makes the oldest rows sort first. */
+const periodPrefix = (period: number) => ROW_PREFIX + `${period}`.padStart(8, '0')
+
+const rowKey = (period: number, network: string, peer: Uint8Array) =>
+  `${periodPrefix(period)}/${network}/${toBase64url(peer)}`
 
 export class VisitIndex implements VisitService {
-  readonly #kv: SyncKvStorage
-  readonly #env: ScaleSettings
+  readonly #env: ServiceEnv
   readonly #storage: DurableObjectStorage
 
-  constructor(ctx: DurableObjectState, env: ScaleSettings) {
-    this.#kv = ctx.storage.kv
+  constructor(ctx: DurableObjectState, env: ServiceEnv) {
     this.#env = env
     this.#storage = ctx.storage
   }
 
-  add(object: ObjectAddress, visitors: readonly Visitor[]): VisitReceipt {
-    const nowMs = Date.now()
-    const payerScale = readScales(this.#env).payer
-    let coveredForMs = VISIT_MS
-
-    for (const [number, ofRow] of Map.groupBy(visitors, rowOf)) {
-      const stored = this.#kv.get<Visit[]>(ROW_PREFIX + number)
-      const added = addVisits(stored ?? [], object, ofRow, { payerScale, nowMs })
-      coveredForMs = Math.min(coveredForMs, added.coveredForMs)
-
-      // An alarm is pending for as long as there are rows.
-      if (stored === undefined && !this.#hasRows()) {
-        this.#cleanUpTomorrow()
-      }
-
-      if (added.row !== undefined) {
-        this.#kv.put(ROW_PREFIX + number, added.row)
-      }
-    }
-
-    return { coveredForMs, sinceBanMs: nowMs - (this.#kv.get<number>(LAST_BAN_KEY) ?? 0) }
-  }
-
-  async announceBan(network: string, peer: Uint8Array): Promise<number> {
-    this.#kv.put(LAST_BAN_KEY, Date.now())
-
-    // Strangers can add many visits of any peer, so those come last, and need not succeed.
-    const own = this.#findVisits(network, peer)
-    const all = [...own, ...this.#findVisits(network, ANY_PEER)]
+  async add(object: ObjectAddress, visitors: readonly Visitor[]): Promise<VisitReceipt> {
+    const network = networkOfRoom(object.name)
+    const byRow = Map.groupBy(visitors, ({ peer }) => rowKey(currentPeriod(), network, peer))
     const outcomes = await Promise.all(
-      all.slice(0, OBJECTS_CALLED_MAX).map((visit) => this.#notify(visit)),
+      [...byRow].map(([key, ofRow]) => this.#addToRow(key, object, ofRow)),
     )
 
-    return own.filter((_, index) => !outcomes[index]).length
+    const lastBanAtMs = this.#storage.kv.get<number>(LAST_BAN_KEY) ?? 0
+    return { isCovered: outcomes.every(Boolean), sinceBanMs: Date.now() - lastBanAtMs }
   }
 
-  /** Returns one visit for each object, the latest first. */
-  #findVisits(network: string, peer: Uint8Array): Visit[] {
-    const peerPrefix = toPeerPrefix(peer)
-    const byObject = new Map<string, Visit>()
+  /** Resolves to true if the row then lists the object. A repeated visit is free. */
+  async #addToRow(key: string, object: ObjectAddress, visitors: Visitor[]): Promise<boolean> {
+    const budget = new Budget(this.#env, networkOfRoom(object.name), Date.now, logFailure)
+    const mayAdd = (row: ObjectAddress[]) =>
+      row.length < ROW_VISITS_MAX && !includesObject(row, object)
 
-    for (const [, row] of this.#kv.list<Visit[]>({ prefix: ROW_PREFIX })) {
-      for (const visit of row) {
-        const isCurrent = visit.peerPrefix === peerPrefix && visit.untilMs > Date.now()
-        if (isCurrent && networkOfRoom(visit.name) === network) {
-          byObject.set(`${visit.binding} ${visit.name}`, visit)
-        }
+    let row = this.#readRow(key)
+    for (const { payer } of visitors) {
+      if (!mayAdd(row)) {
+        break
+      }
+
+      // Other calls may change the row while we wait for the ledger.
+      const isPaid = await budget.tryToPay(payer, VISIT_COST)
+      row = this.#readRow(key)
+
+      if (isPaid && mayAdd(row)) {
+        await this.#writeRow(key, [...row, object])
+        return true
       }
     }
 
-    return [...byObject.values()].sort((one, other) => other.untilMs - one.untilMs)
+    return includesObject(row, object)
   }
 
-  /** Deletes the rows that nobody writes any more, so that no visit is kept for long. */
-  alarm(): void {
-    const expiredKeys: string[] = []
-    for (const [key, row] of this.#kv.list<Visit[]>({ prefix: ROW_PREFIX })) {
-      if (row.every(({ untilMs }) => untilMs <= Date.now())) {
-        expiredKeys.push(key)
-      }
-    }
+  announceBan(network: string, peer: Uint8Array): Promise<number> {
+    this.#storage.kv.put(LAST_BAN_KEY, Date.now())
 
+    const current = this.#readRow(rowKey(currentPeriod(), network, peer))
+    const earlier = this.#readRow(rowKey(currentPeriod() - 1, network, peer))
+    const objects = [...current, ...earlier.filter((object) => !includesObject(current, object))]
+
+    return refreshBansIn(this.#env, objects)
+  }
+
+  /** Deletes the expired rows. An alarm is pending for as long as there are any rows. */
+  async alarm(): Promise<void> {
+    const keys = this.#listOldestKeys(DELETIONS_MAX)
+    const expiredKeys = keys.filter((key) => key < periodPrefix(currentPeriod() - 1))
     for (const key of expiredKeys) {
-      this.#kv.delete(key)
+      this.#storage.kv.delete(key)
     }
 
-    if (this.#hasRows()) {
-      this.#cleanUpTomorrow()
+    if (expiredKeys.length === DELETIONS_MAX) {
+      await this.#storage.setAlarm(Date.now())
+    } else if (expiredKeys.length < keys.length) {
+      await this.#storage.setAlarm(Date.now() + DAY_MS)
     }
   }
 
-  #hasRows(): boolean {
-    return [...this.#kv.list({ prefix: ROW_PREFIX, limit: 1 })].length > 0
+  #readRow(key: string): ObjectAddress[] {
+    return this.#storage.kv.get(key) ?? []
   }
 
-  #cleanUpTomorrow(): void {
-    void this.#storage.setAlarm(Date.now() + DAY_MS)
+  async #writeRow(key: string, row: readonly ObjectAddress[]): Promise<void> {
+    const isFirstRow = this.#listOldestKeys(1).length === 0
+    this.#storage.kv.put(key, row)
+
+    if (isFirstRow) {
+      await this.#storage.setAlarm(Date.now() + DAY_MS)
+    }
   }
 
-  /** Resolves to true once the object has applied the current list. */
-  async #notify({ binding, name }: ObjectAddress): Promise<boolean> {
-    // The feature of this object may have been switched off since.
-    const namespace = (this.#env as Bindings)[binding]
-    if (namespace === undefined) {
-      return true
-    }
-
-    try {
-      const calling = retryOnce(() => namespace.getByName(name).refreshBans())
-      return await withDeadline(calling, CALL_TIMEOUT_MS, () => false)
-    } catch (error) {
-      logFailure(`could not notify ${binding} of a ban`, error)
-      return false
-    }
+  #listOldestKeys(limit: number): string[] {
+    return Array.from(this.#storage.kv.list({ prefix: ROW_PREFIX, limit }), ([key]) => key)
   }
 }

@@ -1,5 +1,5 @@
 // Reports an object's peers to the visit index, which then brings their bans to the object even
-// while it hibernates (protocol/features/admin/blacklist/visits.ts).
+// while it hibernates (protocol/features/admin/blacklist/visits.ts). Enrolled peers need no report.
 //
 // No ban is missed. One that follows a report finds the object in the index. One that precedes it
 // shows in the receipt, and we then fetch the list. If the index refuses a visit or fails, the
@@ -8,7 +8,6 @@
 import type { ObjectAddress } from '../../../../protocol/core/access/grant.ts'
 import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
 import { NEVER } from '../../../../protocol/core/base/units.ts'
-import { isAccount, splitAccount } from '../../../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
   FETCH_PAUSE_MS,
@@ -17,14 +16,16 @@ import {
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import {
   ANY_PEER,
+  VISIT_PERIOD_MS,
   type Visitor,
   type VisitReceipt,
+  visitShardOf,
   visitsClient,
 } from '../../../../protocol/features/admin/blacklist/visits.ts'
 import type { BanRecipient, ConnectedPeer, SocketHost } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 
-const NO_RECEIPT: VisitReceipt = { coveredForMs: 0, sinceBanMs: 0 }
+const NO_RECEIPT: VisitReceipt = { isCovered: false, sinceBanMs: 0 }
 const REMEMBERED_OBJECTS_MAX = 4_096
 
 /**
@@ -36,12 +37,6 @@ const dueTimesMs = new BoundedMap<string, number>(REMEMBERED_OBJECTS_MAX)
 /** Enforces a copy of the list that is younger than this. Resolves to false if there is none. */
 type EnforceList = (maxAgeMs: number) => Promise<boolean>
 
-/** Without a known address, as in local development, visitors are spread over the accounts. */
-function toVisitor({ peer, payer }: ConnectedPeer): Visitor {
-  const account = isAccount(payer) ? splitAccount(payer).accountId : (peer.at(-1) as number)
-  return { peer, account }
-}
-
 export class VisitReporter {
   readonly #env: ServiceEnv
   readonly #address: ObjectAddress
@@ -49,7 +44,7 @@ export class VisitReporter {
   readonly #recipient: BanRecipient
   readonly #enforceList: EnforceList
   /** The peers that connect during one report share the next. */
-  readonly #unreported: Visitor[] = []
+  readonly #unreported: ConnectedPeer[] = []
   #isReporting = false
 
   constructor({ ctx, env }: SocketHost, recipient: BanRecipient, enforceList: EnforceList) {
@@ -66,7 +61,7 @@ export class VisitReporter {
   }
 
   add(peer: ConnectedPeer): void {
-    this.#unreported.push(toVisitor(peer))
+    this.#unreported.push(peer)
     this.reportIfDue()
   }
 
@@ -87,21 +82,22 @@ export class VisitReporter {
     this.#isReporting = true
     dueTimesMs.delete(this.#key)
 
-    const listEveryone = () => this.#recipient.listPeers().map(toVisitor)
-    let receipt = await this.#send(isRenewal ? listEveryone() : newcomers)
+    const peers = isRenewal ? this.#recipient.listPeers() : newcomers
+    let receipt = await this.#send(peers.filter(({ isEnrolled }) => !isEnrolled))
 
     // Whoever has some allowance left pays for the visit that stands for the refused ones.
-    if (receipt.coveredForMs === 0) {
-      const accounts = new Set(listEveryone().map(({ account }) => account))
-      receipt = await this.#send([...accounts].map((account) => ({ peer: ANY_PEER, account })))
+    if (!receipt.isCovered) {
+      const payers = new Set(this.#recipient.listPeers().map(({ payer }) => payer))
+      receipt = await this.#send([...payers].map((payer) => ({ peer: ANY_PEER, payer })))
     }
 
     // A copy is dated by its arrival, so one from just after a ban may still lack it.
-    const maxAgeMs = Math.min(SHORT_COPY_AGE_MS, receipt.sinceBanMs - FETCH_PAUSE_MS)
-    const hasList = await this.#enforceList(maxAgeMs)
+    const { isCovered, sinceBanMs } = receipt
+    const usualAgeMs = isCovered ? LONG_COPY_AGE_MS : SHORT_COPY_AGE_MS
+    const hasList = await this.#enforceList(Math.min(usualAgeMs, sinceBanMs - FETCH_PAUSE_MS))
 
     // The margin allows for the age of our copy, and for the wait until a client wakes us.
-    const safeForMs = Math.max(receipt.coveredForMs, LONG_COPY_AGE_MS) - SHORT_COPY_AGE_MS
+    const safeForMs = (isCovered ? VISIT_PERIOD_MS : LONG_COPY_AGE_MS) - SHORT_COPY_AGE_MS
     const dueAtMs = Date.now() + (hasList ? safeForMs : FETCH_PAUSE_MS)
     dueTimesMs.set(this.#key, Math.min(othersDueAtMs, dueAtMs))
 
@@ -110,8 +106,19 @@ export class VisitReporter {
   }
 
   async #send(visitors: readonly Visitor[]): Promise<VisitReceipt> {
+    const byShard = Map.groupBy(visitors, ({ peer }) => visitShardOf(peer))
+
     try {
-      return await visitsClient(this.#env).add(this.#address, visitors)
+      const receipts = await Promise.all(
+        [...byShard].map(([shard, some]) =>
+          visitsClient(this.#env, shard).add(this.#address, some),
+        ),
+      )
+
+      return {
+        isCovered: receipts.every(({ isCovered }) => isCovered),
+        sinceBanMs: Math.min(...receipts.map(({ sinceBanMs }) => sinceBanMs)),
+      }
     } catch (error) {
       logFailure('a visit could not be reported', error)
       return NO_RECEIPT

@@ -6,17 +6,12 @@
  */
 export const BAN_WEIGHT_MIN = 10
 
-/**
- * Rate limit for writing automatic bans to storage. The limit is multiplied by `BUDGET_SCALE`. Each
- * ban writes up to five rows. Bans over the limit are held only in memory.
- */
-export const STORED_BANS_RATE = { perSecond: 1 / 1_800, burst: 30 } as const
 /** The latest time that a `Date` can represent. A permanent ban uses `null` instead. */
 export const BAN_UNTIL_MS_MAX = 8_640_000_000_000_000
 
 /**
- * A copy of the list that is older than this is refreshed when a peer joins, when the object is
- * busy, or when a banned peer connects.
+ * A copy of the list that is older than this is refreshed when the object is busy, when a banned
+ * peer connects, or when any peer joins an object to which bans are not announced.
  */
 export const SHORT_COPY_AGE_MS = 30_000
 /**
@@ -33,3 +28,5 @@ export const MESSAGES_PER_CHECK = 100
  * How long to wait before fetching the list again if the previous fetch failed or is still pending.
  */
 export const FETCH_PAUSE_MS = 10_000
+/** A request waits this long for the blacklist, and then goes on with the copy that it has. */
+export const LIST_WAIT_MS = 1_000

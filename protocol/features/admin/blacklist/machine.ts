@@ -13,6 +13,7 @@
 
 import { decay } from '../../../core/base/backoff.ts'
 import type { Machine } from '../../../core/base/machine-interface.ts'
+import type { Payer } from '../../../core/edge/budget/payer.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { BAN_WEIGHT_MIN } from './limits.ts'
 import {
@@ -113,14 +114,16 @@ export interface BanList {
 export interface BlacklistService {
   /** Returns the list, or undefined if it has not changed since the given version. */
   getListIfChanged(version: string | undefined): BanList | undefined
-  /** Records the offences, and then returns the same result as `getListIfChanged`. */
-  reportOffences(report: OffenceReport, version?: string): BanList | undefined
+  /** Records the offences, and returns the same as `getListIfChanged`. `payer` pays for a ban. */
+  reportOffences(report: OffenceReport, payer: Payer, version?: string): BanList | undefined
   /** Returns the peer's current ban, if it has one. */
   findBan(peer: Uint8Array): Ban | undefined
   /** Returns all current bans, with the details that administrators see. */
   listBans(): readonly Ban[]
   /** Bans a peer on behalf of an administrator. Returns undefined if the list is full. */
   ban(peer: Uint8Array, details: AdminBanDetails): Ban | undefined
+  /** Brings a ban to the peer's objects. Resolves to the number that have not confirmed it. */
+  announceBan(peer: Uint8Array): Promise<number>
   /** Lifts a ban. Returns false if the peer was not banned. */
   unban(peer: Uint8Array): boolean
 }

@@ -1,10 +1,27 @@
-// Tests how soon a ban reaches a room whose members talk directly. Monitoring is off.
+// Tests how soon a ban reaches a room whose members talk directly, what that costs, and what
+// happens while the blacklist hangs. Monitoring is off.
 
 import { describe, expect, it } from 'vitest'
-import { fillRoom, join, type Member } from '../../../contract/members.ts'
-import { ADMIN_TOKEN, DIRECT_GUEST, OPEN_EDGE, startQuietPair } from '../../../rooms/quiet-pair.ts'
+import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
+import { blacklistClient } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
+import { enter, fillRoom, join, type Member } from '../../../contract/members.ts'
+import {
+  ADMIN_TOKEN,
+  DIRECT,
+  DIRECT_GUEST,
+  OPEN_EDGE,
+  startQuietPair,
+} from '../../../rooms/quiet-pair.ts'
 import { FakeRequest } from '../../../sim/clients/platform/http.ts'
-import { HOUR, MINUTE, SECOND, startTeam, type Team } from '../../../sim/clients/team.ts'
+import {
+  DAY,
+  errorCode,
+  HOUR,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Team,
+} from '../../../sim/clients/team.ts'
 
 /** Resolves to the status of the response. */
 async function ban(team: Team, { id }: Pick<Member, 'id'>): Promise<number> {
@@ -39,8 +56,42 @@ function breakObjects(team: Team, name: RegExp, brokenMethod: string): () => voi
   }
 }
 
+/** Until the returned function is called, `answer` replaces all objects of a service. */
+function replaceService(team: Team, service: string, answer: () => Promise<never>): () => void {
+  const namespace = team.edge.env.SERVICE_OBJECTS as { getByName(name: string): object }
+  const { getByName } = namespace
+  namespace.getByName = (name) => (name.endsWith(`#${service}`) ? { run: answer } : getByName(name))
+
+  return () => {
+    namespace.getByName = getByName
+  }
+}
+
+function listIndexShards(team: Team) {
+  return [...team.edge.objects].filter(([key]) => key.endsWith('#visits')).map(([, shard]) => shard)
+}
+
+const countIndexRows = (team: Team) =>
+  listIndexShards(team).flatMap(({ storage }) => storage.kv.list({ prefix: 'visits/' })).length
+
+/** Joins the lobby from Bob's address, each time with a new identity. */
+async function visitRepeatedly(team: Team, times: number): Promise<void> {
+  for (let visit = 0; visit < times; visit++) {
+    await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
+    await team.advance(10 * SECOND)
+  }
+}
+
+async function inEdge<Result>(team: Team, call: () => Promise<Result>): Promise<Result> {
+  const result = new Promise<Result>((resolve) => team.edge.realm.after(0, () => resolve(call())))
+  await team.advance(1)
+  return result
+}
+
+const blacklistOf = (team: Team) => blacklistClient(team.edge.env as never, 'default')
+
 describe('a ban', () => {
-  it.each([0, 7])('reaches a room at once after %i hours of sleep', async (hours) => {
+  it.each([0, 7, 13])('reaches a room at once after %i hours of sleep', async (hours) => {
     const { team, ada, bob } = await startQuietPair(OPEN_EDGE, DIRECT_GUEST)
     await team.advance(hours * HOUR)
 
@@ -48,13 +99,15 @@ describe('a ban', () => {
     await team.until(() => ada.room.peers.length === 0 && bob.room.state === 'closed', SECOND)
   })
 
-  it('is as prompt if only the banned peer has used up its allowance of visits', async () => {
+  it('is as prompt if only the banned peer has used up its allowance', async () => {
     const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.01' } })
-    for (let visit = 0; visit < 2; visit++) {
-      await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
-    }
+    await visitRepeatedly(team, 30)
 
+    const rows = countIndexRows(team)
     const bob = await join(team, 'bob', DIRECT_GUEST)
+    await team.advance(SECOND)
+    expect(countIndexRows(team)).toBe(rows)
+
     const ada = await join(team, 'ada', DIRECT_GUEST)
     await team.advance(MINUTE)
 
@@ -62,9 +115,8 @@ describe('a ban', () => {
     await team.until(() => ada.room.peers.length === 0, SECOND)
   })
 
-  it('takes at most five minutes if everyone has used up their allowance of visits', async () => {
-    const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.005' } })
-    await join(team, 'bob', DIRECT_GUEST).then(({ tab }) => tab.close())
+  it('takes at most five minutes if everyone has used up their allowance', async () => {
+    const team = await startTeam({ vars: { ...OPEN_EDGE, USER_BUDGET_SCALE: '0.0001' } })
     const { ada, bob } = await fillRoom(team, 3, DIRECT_GUEST)
 
     await ban(team, bob)
@@ -75,7 +127,7 @@ describe('a ban', () => {
 
   it('takes at most five minutes if the visit could not be reported', async () => {
     const { team, ada } = await startQuietPair(OPEN_EDGE, DIRECT_GUEST)
-    const repair = breakObjects(team, /#visits/, 'run')
+    const repair = replaceService(team, 'visits', () => Promise.reject(new Error('overloaded')))
     const cy = await join(team, 'cy', DIRECT_GUEST)
     await team.advance(20 * SECOND)
     repair()
@@ -92,5 +144,111 @@ describe('a ban', () => {
     repair()
     expect(await ban(team, bob)).toBe(201)
     await team.until(() => ada.room.peers.length === 0, SECOND)
+  })
+})
+
+describe('the ban of a user', () => {
+  it('reaches a room at once, although the joins have not called the visit index', async () => {
+    const team = await startTeam({ vars: { ADMIN_TOKEN } })
+    const ada = await enter(await team.device('ada').open(DIRECT))
+    const bob = await enter(await team.device('bob').open(DIRECT))
+    await team.advance(MINUTE)
+    expect(listIndexShards(team).length).toBe(0)
+
+    const repair = breakObjects(team, /^ROOMS/, 'refreshBans')
+    expect(await ban(team, bob)).toBe(503)
+
+    repair()
+    expect(await ban(team, bob)).toBe(201)
+    await team.until(() => ada.room.peers.length === 0 && bob.room.state === 'closed', SECOND)
+  })
+
+  it('also reaches an identity that the directory does not know', async () => {
+    const { team, ada, bob } = await startQuietPair({ ADMIN_TOKEN }, DIRECT)
+
+    await ban(team, bob)
+    await team.until(() => ada.room.peers.length === 0, SECOND)
+  })
+
+  it.each([
+    ['an enrolled', {}],
+    ['an ephemeral', { identity: undefined }],
+  ])('follows %s identity into a room whose list is minutes old', async (_, options) => {
+    const team = await startTeam()
+    const bob = await team.device('bob').open({ features: [], ...options })
+    await join(team, 'ada')
+
+    // The route would also update the Worker's copy, and the room would then not be asked.
+    const peer = parsePeerId(bob.waypost.id)
+    await inEdge(team, () => blacklistOf(team).ban(peer, { reason: 'admin', untilMs: null }))
+    await inEdge(team, () => blacklistOf(team).announceBan(peer))
+    await team.advance(3 * MINUTE)
+
+    const room = await bob.run((waypost) => waypost.room('lobby'))
+    await team.until(() => room.state === 'closed', 2 * SECOND)
+  })
+})
+
+it('spreads the visits over several objects, which delete them within two days', async () => {
+  const team = await startTeam({ vars: OPEN_EDGE })
+  await visitRepeatedly(team, 10)
+  expect(listIndexShards(team).length).toBeGreaterThan(3)
+  expect(countIndexRows(team)).toBe(10)
+
+  await team.advance(2 * DAY)
+  expect(countIndexRows(team)).toBe(0)
+})
+
+it('stores a limited number of automatic bans for one payer, and still those of others', async () => {
+  const team = await startTeam({ vars: OPEN_EDGE })
+  let peers = 0
+
+  async function countStoredAfterFloods(payers: readonly number[]): Promise<number> {
+    for (const payer of payers) {
+      const peer = new Uint8Array(32).fill(++peers)
+      await inEdge(team, () =>
+        blacklistOf(team).reportOffences({ peer, counts: { flooding: 1 } }, payer),
+      )
+    }
+
+    team.edge.restart(0)
+    return (await inEdge(team, () => blacklistOf(team).listBans())).length
+  }
+
+  const ofAbuser = await countStoredAfterFloods(Array(200).fill(1))
+  expect(ofAbuser).toBeLessThan(150)
+  expect(await countStoredAfterFloods([2, 3, 4])).toBe(ofAbuser + 3)
+})
+
+describe('while the blacklist hangs', () => {
+  const hang = (team: Team) => replaceService(team, 'blacklist', () => new Promise(() => {}))
+
+  it('a request waits for a second, and the next one does not wait', async () => {
+    const team = await startTeam()
+    team.device('ada').latencyMs = 5
+    const ada = await team.device('ada').open({ features: [] })
+    await team.advance(6 * MINUTE)
+    hang(team)
+
+    for (const [userId, withinMs] of [
+      ['bob', 1_200],
+      ['cy', 200],
+    ] as const) {
+      const lookup = ada.run((waypost) => errorCode(team.sdk.findUser(waypost, userId)), withinMs)
+      expect(await lookup).toBe('user-unknown')
+    }
+  })
+
+  it('a room refuses a banned peer after a second', async () => {
+    const { team, bob } = await startQuietPair(OPEN_EDGE, DIRECT_GUEST)
+    const peer = parsePeerId(bob.id)
+    await inEdge(team, () =>
+      blacklistOf(team).reportOffences({ peer, counts: { flooding: 1 } }, 'local'),
+    )
+    await team.advance(35 * SECOND)
+    hang(team)
+
+    const joining = bob.tab.run((waypost) => errorCode(waypost.room('hall').ready), 2 * SECOND)
+    expect(await joining).toBe('not-allowed')
   })
 })

@@ -5,6 +5,8 @@ import { describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../../../cli/test-edge.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
+import { visitShardOf } from '../../../../protocol/features/admin/blacklist/visits.ts'
 import { openClient } from '../../../support/clients/clients.ts'
 import { failImportsOf } from '../../../support/failing-import.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
@@ -120,10 +122,14 @@ it('ten joins take three reports, the peer count survives hibernation, and an id
   // The room's alarm deletes the records of its last members within four minutes.
   await edge.advance(240_000)
 
-  // One more alarm deletes the visits by which a ban would have found them.
+  // One alarm in each shard deletes the visits by which a ban would have found them.
+  const shards = new Set(clients.map(({ id }) => visitShardOf(parsePeerId(id))))
   await edge.resetMeters()
   await edge.advance(24 * HOUR_MS)
-  expect(await edge.meters()).toMatchObject({ objectRequests: 1, rowsWritten: clients.length })
+  expect(await edge.meters()).toMatchObject({
+    objectRequests: shards.size,
+    rowsWritten: clients.length,
+  })
 
   await edge.resetMeters()
   await edge.advance(24 * HOUR_MS)

@@ -4,6 +4,7 @@
 
 import { routePath } from 'hono/route'
 import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
+import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
@@ -15,12 +16,13 @@ import {
 } from '../../../../protocol/features/admin/blacklist/blacklist-cache.ts'
 import {
   BAN_UNTIL_MS_MAX,
+  LIST_WAIT_MS,
   LONG_COPY_AGE_MS,
   SHORT_COPY_AGE_MS,
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import { OFFENCES, toOffence } from '../../../../protocol/features/admin/blacklist/offences.ts'
-import { visitsClient } from '../../../../protocol/features/admin/blacklist/visits.ts'
 import { addAuditDetails } from '../../../core/access/admin-token.ts'
+import { getPayer } from '../../../core/budget.ts'
 import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/metrics/log.ts'
 import { isUpgrade, type RequestRefusal, refuse, Unavailable } from '../../../core/refusal.ts'
@@ -49,7 +51,7 @@ async function checkBan(c: EdgeContext, peer: Uint8Array): Promise<RequestRefusa
   const copy = copies.getOrCreate(network)
 
   if (mustRefresh(c, copy, peer)) {
-    await refreshList(c, network)
+    await waitBriefly(c, refreshList(c, network))
   }
 
   const ban = copy.findBan(peer, Date.now())
@@ -67,6 +69,17 @@ async function checkBan(c: EdgeContext, peer: Uint8Array): Promise<RequestRefusa
     message: `this peer is on the blacklist of this network until ${until}`,
     retryAfterMs,
   }
+}
+
+/**
+ * One slow object must not hold up the whole network. Work that takes too long continues in the
+ * background, and the next requests use our copy without waiting.
+ */
+function waitBriefly(c: EdgeContext, work: Promise<void>): Promise<void> {
+  return withDeadline(work, LIST_WAIT_MS, () => {
+    copies.getOrCreate(c.get('network')).pauseFetches(Date.now())
+    c.executionCtx.waitUntil(work.catch(logFailure('calling the blacklist')))
+  })
 }
 
 /** Fetching the list delays the request, so we use our copy whenever that is safe. */
@@ -109,9 +122,9 @@ function reportOffence(c: EdgeContext, peer: Uint8Array, reason: string): void {
 
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
-  const report = blacklistService(c, network).reportOffences(
-    { peer, counts: { [offence]: 1 } },
-    copy.version,
+  const offences = { peer, counts: { [offence]: 1 } }
+  const report = getPayer(c).then((payer) =>
+    blacklistService(c, network).reportOffences(offences, payer, copy.version),
   )
 
   // A failed report is not retried, but the peer's next offence causes a new report.
@@ -197,7 +210,7 @@ export const blacklist: EdgeFeature = {
   name: 'blacklist',
   checkBan,
   reportOffence,
-  pardon,
+  pardon: (c, peer) => waitBriefly(c, pardon(c, peer)),
   routes: {
     'GET /network/blacklist': {
       ...admin,
@@ -262,7 +275,7 @@ async function banPeer(c: EdgeContext): Promise<Response> {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   }
 
-  const announcing = visitsClient(c.env).announceBan(network, peer)
+  const announcing = blacklistService(c, network).announceBan(peer)
   const [failures] = await Promise.all([announcing, refreshList(c, network)])
   if (failures > 0) {
     const message = `the ban is stored, but ${failures} of the peer's objects have not confirmed it`
