@@ -577,9 +577,12 @@ export const siblings: Rule = (sources) => {
     return importsOf(source).flatMap(({ specifier, line }) => {
       const target = targetOf(source, specifier)
 
-      // A machine's limits are defined in its folder, but any module may import them.
+      // A machine's limits are defined in its folder, but any module may import them. So is
+      // the name of a payer, which the interface of every service that writes has to mention.
       const other =
-        target === undefined || /\blimits\.ts$/.test(target) ? undefined : folderOf(target)
+        target === undefined || /\b(limits|budget\/payer)\.ts$/.test(target)
+          ? undefined
+          : folderOf(target)
       if (other === undefined || isWithin(own, other) || isWithin(other, own)) {
         return []
       }
