@@ -505,7 +505,8 @@ export class SignalingRoom extends RoomServer<Settings> {
     const { guards } = this.sockets.bans
 
     for (const effect of effects) {
-      if (effect.kind === 'drop') {
+      // A frame that we cannot decode may come from a page that is newer than this edge.
+      if (effect.kind === 'drop' && effect.reason !== 'malformed') {
         guards.onDropped(peer, effect.reason)
       }
 
@@ -560,7 +561,7 @@ export class SignalingRoom extends RoomServer<Settings> {
     this.#notifyObservers([{ kind: 'drop', reason, times }], nowMs)
   }
 
-  /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
+  /** A message that no feature understands is no offence, because a newer page may send it. */
   #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
     const decoded = tryDecodeFeatureMessage(message)
     const observer = decoded && this.#observers.get(decoded.feature)
@@ -568,12 +569,9 @@ export class SignalingRoom extends RoomServer<Settings> {
       decoded && observer?.onMemberMessage
         ? observer.onMemberMessage(from, decoded.bytes, nowMs)
         : 'unexpected'
-    if (reason === undefined) {
-      return
+    if (reason !== undefined) {
+      this.#countDrop(reason, 1, nowMs)
     }
-
-    this.#countDrop(reason, 1, nowMs)
-    this.sockets.bans.guards.onDropped(from.peer, reason)
   }
 }
 

@@ -9,6 +9,7 @@ import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import {
@@ -184,7 +185,7 @@ export const NUISANCES = {
   'subscribing to topics': connectOnce('topics'),
   'getting banned': connectOnce('rooms', (socket) => {
     for (let sent = 0; sent < 60; sent++) {
-      socket.send(Uint8Array.of(0xee))
+      socket.send(encode({ kind: 'refusal', code: 'internal', refusedType: 0, retryAfterMs: 0 }))
     }
   }),
   'refused requests': async (url) => {

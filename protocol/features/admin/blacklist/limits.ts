@@ -2,7 +2,7 @@
 
 /**
  * A peer is banned when its offences reach this weight: one flood, six forgeries, or fifty
- * malformed frames within a few minutes.
+ * unexpected frames within a few minutes.
  */
 export const BAN_WEIGHT_MIN = 10
 

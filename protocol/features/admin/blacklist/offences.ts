@@ -17,7 +17,10 @@ export const OFFENCE_WEIGHTS = {
    * The peer wrote a record with a wrong signature, or under a key that does not match the record.
    */
   forged: 2,
-  /** The peer sent a frame that cannot be decoded. */
+  /**
+   * The client of another library sent a frame that cannot be decoded. Our own clients are not
+   * reported for that, because they may be newer than the edge. Their rate limits still apply.
+   */
   malformed: 0.25,
   /** The peer sent a frame that is not allowed on that socket. */
   unexpected: 0.25,
@@ -30,7 +33,7 @@ export const OFFENCE_WEIGHTS = {
 } as const
 /**
  * An object reports a peer once its offences reach this weight. The value is a quarter of the ban
- * threshold, so a single malformed frame causes no report.
+ * threshold, so a single unexpected frame causes no report.
  */
 export const REPORT_WEIGHT_MIN = BAN_WEIGHT_MIN / 4
 /**

@@ -185,8 +185,10 @@ describe('a peer that an administrator has banned', () => {
 
 describe('a peer that commits offences', () => {
   const SLIPS = 10
+  /** Only an edge may send this frame. */
+  const MISPLACED = encode({ kind: 'refusal', code: 'internal', refusedType: 0, retryAfterMs: 0 })
 
-  it('is banned for one minute and disconnected from all its rooms after fifty malformed frames', () =>
+  it('is banned for one minute and disconnected from all its rooms after fifty misplaced frames', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'offenders']
       const elsewhere = await RoomSocket.join('silent', peer, { network })
@@ -194,14 +196,14 @@ describe('a peer that commits offences', () => {
       await mallory.welcomed()
 
       for (let n = 0; n < SLIPS; n++) {
-        mallory.sendBytes(Uint8Array.of(0xee, n))
+        mallory.sendBytes(MISPLACED)
       }
 
       await mallory.settled()
       expect(await isListed(peer, network)).toBe(false)
 
       for (let n = 0; n < 4 * SLIPS; n++) {
-        mallory.sendBytes(Uint8Array.of(0xee, n))
+        mallory.sendBytes(MISPLACED)
       }
 
       expect(await mallory.closing()).toMatchObject(BLACKLISTED)
@@ -210,9 +212,9 @@ describe('a peer that commits offences', () => {
       expect(body.entries).toMatchObject([
         {
           id: peerIdText(peer),
-          reason: 'malformed',
+          reason: 'unexpected',
           source: 'automatic',
-          offences: { malformed: 50 },
+          offences: { unexpected: 50 },
         },
       ])
 
