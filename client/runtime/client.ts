@@ -63,7 +63,6 @@ import {
 } from '../core/channels/messages.ts'
 import type { MessageLog } from '../core/channels/owner.ts'
 import type { ClientParts } from '../core/client-parts.ts'
-import { foreignIdentityError } from '../core/edge/socket-error.ts'
 import type { ClientFeatures, Monitor, Tracer } from '../core/extensions.ts'
 import type { Handling } from '../core/link/handling.ts'
 import { Links, type LinksListener } from '../core/link/links.ts'
@@ -300,7 +299,7 @@ export class Client implements LinksListener {
 
     parts.edges.events.add('moved', () => this.#dispatchToAllRooms('edgeSwitched'))
     parts.edges.events.add('online', this.#scheduleStatusEvent)
-    parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
+    parts.edges.events.add('clientRefused', (error) => this.close(error))
 
     if (parts.tokens) {
       parts.tokens.onChange = this.#scheduleStatusEvent

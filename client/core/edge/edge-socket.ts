@@ -24,7 +24,12 @@ import {
 import { asLoadError, loadCode } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
-import { errorForCloseCode, type FailedOutcome, isTemporaryError } from './socket-error.ts'
+import {
+  errorForCloseCode,
+  errorForEndReason,
+  type FailedOutcome,
+  isTemporaryError,
+} from './socket-error.ts'
 import type { TunnelSocket } from './tunnel.ts'
 
 export type EdgeSocketInput =
@@ -377,10 +382,15 @@ export class EdgeSocket {
 
     const { edges } = this.#options
 
-    // The token is for another user than the one who owns this identity. We believe that only of an
-    // edge that the application has listed.
-    if (reason === 'identity-foreign' && edges.configured.includes(this.edge)) {
-      edges.events.emit('wrongUser')
+    // A client with another wire version must close, or its locks would keep a newer tab from mail
+    // and other shared work. An edge that we are not using may just be upgraded at another time.
+    const isIncompatible = reason === 'version-mismatch' && this.edge === edges.current
+    const isWrongUser = reason === 'identity-foreign'
+
+    // We believe either only of an edge that the application has listed.
+    if ((isIncompatible || isWrongUser) && edges.configured.includes(this.edge)) {
+      const { url } = this.edge
+      edges.events.emit('clientRefused', errorForEndReason(reason, url.href, undefined, url))
     }
 
     // Remember the denial, so that background work of the same kind does not keep trying.

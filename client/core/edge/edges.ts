@@ -20,10 +20,10 @@ export interface EdgeEvents {
   /** A socket has failed, and none of the configured edges is known to work. */
   outage(): void
   /**
-   * A configured edge has refused a socket, because the token is not for the user who owns this
-   * identity.
+   * A configured edge has refused a socket for a reason that applies to the whole client, which
+   * must close with this error.
    */
-  wrongUser(): void
+  clientRefused(error: WaypostError): void
   /**
    * Emitted whenever any socket opens or closes, even if `isOnline` has not changed. `hadOutage` is
    * true if an outage was in progress until this event.
@@ -65,7 +65,7 @@ export class Edges {
     'outage',
     'online',
     'accessInDoubt',
-    'wrongUser',
+    'clientRefused',
   ])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false

@@ -28,11 +28,6 @@ export function deviceError(cause: unknown): WaypostError {
   })
 }
 
-export function foreignIdentityError(): WaypostError {
-  const hint = 'Create a new client with the identity of the user who is signed in.'
-  return new WaypostError('identity-conflict', 'this identity belongs to another user', { hint })
-}
-
 /**
  * Returns the error for a socket that has ended, or that a caller has waited for too long. `reason`
  * comes from the socket's state machine, and `cause` is the last error that was recorded for the
@@ -47,7 +42,9 @@ export function errorForEndReason(
 ): WaypostError {
   switch (reason) {
     case 'identity-foreign':
-      return foreignIdentityError()
+      return new WaypostError('identity-conflict', 'this identity belongs to another user', {
+        hint: 'Create a new client with the identity of the user who is signed in.',
+      })
 
     case 'identity-replaced':
       return new WaypostError('signed-out', 'this identity has been replaced', {
