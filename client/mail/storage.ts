@@ -11,8 +11,8 @@
 //   peer/<address>       the session record and access key for one device of a peer
 //   prekeys, accessKey   this client's own keys
 //
-// Storage is authenticated, so a record that cannot be parsed must come from another version, and
-// is ignored.
+// A record that cannot be parsed is ignored. So raise `DEVICE_FORMAT` whenever a record changes, or
+// an older tab would lose its sessions, and discard the mail that needs them.
 
 import * as t from '../../protocol/core/base/formats/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'

@@ -24,8 +24,8 @@ export function announceDeletion(device: Device, name: string): void {
 }
 
 /**
- * Watches for the identity to be replaced, deleted or evicted. `ended` then resolves to the error
- * with which the clients with this id must close.
+ * Watches for the identity to be replaced, deleted, evicted or upgraded. `ended` then resolves to
+ * the error with which the clients with this id must close.
  */
 export function watchIdentityEnd(device: Device, database: Database, name: string, id: string) {
   const channel = openIdentityChannel(device, name)
@@ -43,12 +43,12 @@ export function watchIdentityEnd(device: Device, database: Database, name: strin
       }
     }
 
-    database.onEvicted = resolve
+    database.onUnusable = resolve
   })
 
   const stop = () => {
     channel?.close()
-    delete database.onEvicted
+    delete database.onUnusable
   }
 
   return { ended, stop }

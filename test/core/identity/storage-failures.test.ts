@@ -97,3 +97,14 @@ it.each([
   const contents = expand.mock.calls.flatMap(([secret]) => [...secret])
   expect(new Set(contents)).toEqual(new Set([0]))
 })
+
+it('neither reads, writes nor locks a file that a newer release has upgraded', async () => {
+  const { storage, file } = await openStorage()
+  file.exec('PRAGMA user_version = 1000')
+
+  const mismatch = { code: 'version-mismatch' }
+  await expect(storage.commit(new Map([['key', Uint8Array.of(1)]]))).rejects.toMatchObject(mismatch)
+  await expect(storage.get('key')).rejects.toMatchObject(mismatch)
+  await expect(storage.lock('tab', { steal: true })).rejects.toMatchObject(mismatch)
+  expect(file.prepare('SELECT * FROM rows').all()).toEqual([])
+})

@@ -7,6 +7,13 @@ import { identityError } from '../../../../protocol/core/base/identity-errors.ts
 import type { SubtleKey } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Changes, LockOptions, Processes } from '../storage.ts'
 
+/**
+ * The format of a database, including what every feature stores in it. Raise it if the previous
+ * release would misread what this one stores. Opening a database raises its number to this one, and
+ * older code then stops.
+ */
+export const DEVICE_FORMAT = 1
+
 /** Where identities are stored: in a browser's IndexedDB, or in a directory under Node. */
 export interface Device {
   /** The location for error messages, such as "in this browser" or "in /a/directory". */
@@ -52,11 +59,11 @@ export interface Fence {
 
 /**
  * The storage of one identity on this device. Calls fail with `storage-evicted` if it has been
- * deleted, and otherwise with `storage-failed`.
+ * deleted, with `version-mismatch` if it has a newer format, and otherwise with `storage-failed`.
  */
 export interface Database {
-  /** Called when the database turns out to have been deleted, before any call fails for that. */
-  onEvicted?: (error: WaypostError) => void
+  /** Called when the database turns out to be deleted or newer, before any call fails for that. */
+  onUnusable?: (error: WaypostError) => void
   /** Set only in Node, where it lets the processes that share this database coordinate. */
   readonly processes?: Processes
   /** Resolves to undefined if no identity is stored, and to `damaged` if it cannot be read. */
@@ -96,7 +103,7 @@ export type Rows = Omit<Database, 'identity' | 'add'>
 export const IDENTITY_ROW = '~identity'
 export const FENCE_ROW = '~fence '
 
-/** Runs a database operation, and converts any failure into a `storage-failed` error. */
+/** Runs a database operation, and converts the platform's failures into a `storage-failed` error. */
 export async function wrapStorageErrors<Result>(
   database: 'IndexedDB' | 'SQLite',
   work: () => Result | Promise<Result>,
@@ -104,6 +111,10 @@ export async function wrapStorageErrors<Result>(
   try {
     return await work()
   } catch (cause) {
+    if (cause instanceof WaypostError) {
+      throw cause
+    }
+
     throw new WaypostError('storage-failed', `${database} failed: ${String(cause)}`, { cause })
   }
 }
@@ -111,6 +122,16 @@ export async function wrapStorageErrors<Result>(
 /** Tells the database's owner that it has been deleted, and throws the same error. */
 export function throwDeleted(database: Database): never {
   const error = identityError('storage-evicted', 'the data stored on this device has been deleted')
-  database.onEvicted?.(error)
+  database.onUnusable?.(error)
+  throw error
+}
+
+/** Like `throwDeleted`, for a newer format. A database that we could not open has no owner yet. */
+export function throwNewerFormat(database?: Database): never {
+  const problem = 'a newer version of Waypost has upgraded the data on this device'
+  const hint = 'Reload the page, or update the package.'
+  const error = new WaypostError('version-mismatch', problem, { hint })
+
+  database?.onUnusable?.(error)
   throw error
 }

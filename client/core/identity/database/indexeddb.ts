@@ -7,6 +7,9 @@
 // The connection also closes when the site's data is evicted or cleared. By the time we reopen it,
 // another tab may have created a new database of the same name, with other keys. To recognize that,
 // each database has an empty object store with a random name, which we compare after reopening.
+//
+// The database's version is `DEVICE_FORMAT`. When a newer tab raises it, we give up our connection,
+// and the browser refuses to open it again.
 
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
@@ -14,6 +17,7 @@ import { PEER_ID_BYTES } from '../../../../protocol/core/identity/peer-id.ts'
 import type { Changes, LockOptions } from '../storage.ts'
 import {
   type Database,
+  DEVICE_FORMAT,
   type Device,
   FENCE_ROW,
   type Fence,
@@ -22,6 +26,7 @@ import {
   type RowRange,
   type StoredIdentity,
   throwDeleted,
+  throwNewerFormat,
   wrapStorageErrors,
 } from './database.ts'
 
@@ -48,10 +53,15 @@ export const browserDevice: Device = {
   },
   open: (name) =>
     wrapStorageErrors('IndexedDB', async () => {
-      const request = indexedDB.open(NAME_PREFIX + name)
-      request.onupgradeneeded = () => createStores(request.result)
+      const request = indexedDB.open(NAME_PREFIX + name, DEVICE_FORMAT)
+      request.onupgradeneeded = ({ oldVersion }) => {
+        if (oldVersion === 0) {
+          createStores(request.result)
+        }
+      }
 
-      return new IndexedDb(name, await waitForRequest(request))
+      const connection = await waitForConnection(request)
+      return connection === 'newer' ? throwNewerFormat() : new IndexedDb(name, connection)
     }),
   erase: async (name) => {
     await wrapStorageErrors('IndexedDB', () =>
@@ -60,12 +70,12 @@ export const browserDevice: Device = {
   },
 }
 
-/** Resolves to undefined, and creates nothing, if the identity has no database. */
+/** Resolves to undefined, and creates nothing, if the identity has no database in our format. */
 export async function openExistingDatabase(name: string): Promise<Database | undefined> {
   const connection = await wrapStorageErrors('IndexedDB', () =>
     openExisting(NAME_PREFIX + name, NO_RETRIES),
   )
-  return connection && new IndexedDb(name, connection)
+  return connection === 'newer' ? undefined : connection && new IndexedDb(name, connection)
 }
 
 class IndexedDb implements Database {
@@ -154,7 +164,7 @@ class IndexedDb implements Database {
   #adopt(connection: IDBDatabase): void {
     const onLost = () => {
       this.#discard(connection)
-      setTimeout(() => this.#checkForEviction(), EVICTION_CHECK_DELAY_MS)
+      setTimeout(() => this.#checkStillUsable(), EVICTION_CHECK_DELAY_MS)
     }
 
     connection.onclose = onLost
@@ -163,10 +173,10 @@ class IndexedDb implements Database {
   }
 
   /**
-   * Reopens the connection, which reports an eviction if the database is gone. Otherwise the
+   * Reopens the connection, which reports it if the database is gone or newer. Otherwise the
    * application would learn of that only at its next read or write.
    */
-  #checkForEviction(): void {
+  #checkStillUsable(): void {
     if (!this.#isClosed) {
       // After any other failure, the next transaction tries again and reports the error.
       this.#ensureOpen().catch(() => {})
@@ -196,6 +206,10 @@ class IndexedDb implements Database {
     const connection = await wrapStorageErrors('IndexedDB', () =>
       openExisting(NAME_PREFIX + this.#name),
     )
+
+    if (connection === 'newer') {
+      throwNewerFormat(this)
+    }
 
     // The database has been deleted, and another tab may have created a new one of the same name.
     if (connection === undefined || readInstanceId(connection) !== this.#instanceId) {
@@ -336,14 +350,14 @@ function transact<Result>(
   return wrapStorageErrors('IndexedDB', () => new Promise(run))
 }
 
-/** Resolves to undefined, and creates nothing, if there is no such database. */
+/** Resolves to undefined, and changes nothing, if the database is missing or has an older format. */
 async function openExisting(
   name: string,
   retriesLeft = REOPEN_RETRIES,
-): Promise<IDBDatabase | undefined> {
-  const request = indexedDB.open(name)
+): Promise<IDBDatabase | 'newer' | undefined> {
+  const request = indexedDB.open(name, DEVICE_FORMAT)
 
-  // The browser asks for an upgrade only if it has just created the database. We undo that.
+  // The browser has begun to create or upgrade the database. We undo that.
   let isMissing = false
   request.onupgradeneeded = () => {
     isMissing = true
@@ -351,7 +365,7 @@ async function openExisting(
   }
 
   try {
-    return await waitForRequest(request)
+    return await waitForConnection(request)
   } catch (problem) {
     if (isMissing) {
       return undefined
@@ -382,6 +396,18 @@ async function passesConstraints(transaction: Promise<unknown>): Promise<boolean
   } catch (problem) {
     if (causeName(problem) === 'ConstraintError') {
       return false
+    }
+
+    throw problem
+  }
+}
+
+async function waitForConnection(request: IDBOpenDBRequest): Promise<IDBDatabase | 'newer'> {
+  try {
+    return await waitForRequest(request)
+  } catch (problem) {
+    if (request.error?.name === 'VersionError') {
+      return 'newer'
     }
 
     throw problem

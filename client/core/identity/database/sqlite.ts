@@ -16,6 +16,7 @@ import { type Alarm, nowMs, setAlarm } from '../../base/clock.ts'
 import type { Changes, LockOptions, Processes, ProcessSignal } from '../storage.ts'
 import {
   type Database,
+  DEVICE_FORMAT,
   type Device,
   FENCE_ROW,
   type Fence,
@@ -24,6 +25,7 @@ import {
   type RowRange,
   type StoredIdentity,
   throwDeleted,
+  throwNewerFormat,
   wrapStorageErrors,
 } from './database.ts'
 
@@ -135,7 +137,10 @@ const SETUP_SQL = `
   PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS};
   PRAGMA journal_mode = WAL;
   PRAGMA synchronous = FULL;
-  PRAGMA secure_delete = ON;
+  PRAGMA secure_delete = ON;`
+
+const UPGRADE_SQL = `
+  PRAGMA user_version = ${DEVICE_FORMAT};
   CREATE TABLE IF NOT EXISTS rows (rowKey TEXT PRIMARY KEY, bytes BLOB NOT NULL);`
 
 class SqliteDatabase implements Database {
@@ -166,8 +171,13 @@ class SqliteDatabase implements Database {
 
     try {
       this.#connection.exec(SETUP_SQL)
+
+      if (this.#checkFormat() < DEVICE_FORMAT) {
+        this.#transact(() => this.#connection.exec(UPGRADE_SQL))
+      }
     } catch (problem) {
       if (!DAMAGED_CODES.includes(sqliteErrorCode(problem))) {
+        this.#connection.close()
         throw problem
       }
 
@@ -190,8 +200,8 @@ class SqliteDatabase implements Database {
     const sql = `INSERT OR ${overwrites ? 'REPLACE' : 'IGNORE'} INTO rows VALUES (?, ?)`
 
     return wrapStorageErrors('SQLite', () => {
-      const { changes } = this.#connection.prepare(sql).run(IDENTITY_ROW, bytes)
-      return Number(changes) > 0
+      const insert = () => this.#connection.prepare(sql).run(IDENTITY_ROW, bytes)
+      return Number(this.#transact(insert).changes) > 0
     })
   }
 
@@ -208,10 +218,16 @@ class SqliteDatabase implements Database {
   }
 
   #select(sql: string, ...values: unknown[]): Promise<readonly Row[]> {
-    return wrapStorageErrors(
-      'SQLite',
-      () => this.#connection.prepare(sql).all(...values) as readonly Row[],
-    )
+    return wrapStorageErrors('SQLite', () => this.#readRows(sql, ...values))
+  }
+
+  /** We check the format last, because another process may upgrade the file at any time. */
+  #readRows(sql: string, ...values: unknown[]): readonly Row[] {
+    try {
+      return this.#connection.prepare(sql).all(...values) as readonly Row[]
+    } finally {
+      this.#checkFormat()
+    }
   }
 
   /**
@@ -247,21 +263,40 @@ class SqliteDatabase implements Database {
   /** Checks the fencing token and applies the changes, in one transaction. */
   #commit(changes: Changes, fence?: Fence): Promise<boolean> {
     return wrapStorageErrors('SQLite', () => {
-      this.#connection.exec('BEGIN IMMEDIATE')
-      try {
-        const isAccepted = fence === undefined || this.#isCurrent(fence)
-        if (isAccepted) {
-          this.#applyChanges(changes)
+      const isAccepted = this.#transact(() => {
+        if (fence !== undefined && !this.#isCurrent(fence)) {
+          return false
         }
 
-        this.#connection.exec('COMMIT')
-        this.#purgeSoon()
-        return isAccepted
-      } catch (problem) {
-        this.#rollBack()
-        throw problem
-      }
+        this.#applyChanges(changes)
+        return true
+      })
+
+      this.#purgeSoon()
+      return isAccepted
     })
+  }
+
+  /** Every write runs in here, so that none can follow another process's upgrade of the file. */
+  #transact<Result>(work: () => Result): Result {
+    this.#connection.exec('BEGIN IMMEDIATE')
+    try {
+      this.#checkFormat()
+      const result = work()
+      this.#connection.exec('COMMIT')
+      return result
+    } catch (problem) {
+      this.#rollBack()
+      throw problem
+    }
+  }
+
+  /** Returns the file's format, which is 0 for a new file. Throws if it is newer than ours. */
+  #checkFormat(): number {
+    const [row] = this.#connection.prepare('PRAGMA user_version').all()
+    const format = (row as { readonly user_version: number }).user_version
+
+    return format > DEVICE_FORMAT ? throwNewerFormat(this) : format
   }
 
   #rollBack(): void {
@@ -409,7 +444,7 @@ class SqliteDatabase implements Database {
   /** A lock that has never been stolen has no row, and its generation is empty. */
   #readGeneration(name: string): string {
     const sql = 'SELECT bytes FROM rows WHERE rowKey = ?'
-    const [row] = this.#connection.prepare(sql).all(GENERATION_ROW + name) as Row[]
+    const [row] = this.#readRows(sql, GENERATION_ROW + name)
 
     return row === undefined ? '' : toHex(row.bytes)
   }
@@ -418,7 +453,7 @@ class SqliteDatabase implements Database {
     const formerPath = this.#lockPath(name, this.#readGeneration(name))
 
     const sql = 'INSERT OR REPLACE INTO rows VALUES (?, randomblob(8))'
-    this.#connection.prepare(sql).run(GENERATION_ROW + name)
+    this.#transact(() => this.#connection.prepare(sql).run(GENERATION_ROW + name))
 
     try {
       this.#files.rmSync(formerPath, { force: true })
