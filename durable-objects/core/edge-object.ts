@@ -4,6 +4,7 @@
 
 import { DurableObject } from 'cloudflare:workers'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
+import { refuseNewerFormat } from './storage-format.ts'
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
   /**
@@ -16,6 +17,8 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
+    refuseNewerFormat(ctx.storage)
+
     for (const { name, createPart } of EdgeObject.features) {
       const objectClass = new.target
       const part = createPart?.(ctx, env, objectClass)

@@ -2,6 +2,8 @@
 // it. `Tables.write()` does this automatically. An object that keeps persistent data in key-value
 // storage calls `markStored`.
 
+import { recordFormat } from './storage-format.ts'
+
 export interface StorageListener {
   onWrite(): void
   onDeleteAll(): void
@@ -13,10 +15,9 @@ export function listenToStorage(storage: DurableObjectStorage, listener: Storage
   listeners.set(storage, listener)
 }
 
-/**
- * Call this on every write. Once the object is registered for backups, further calls do nothing.
- */
+/** Call this on every write. It records the format and registers the object for backups, once. */
 export function markStored(storage: DurableObjectStorage): void {
+  recordFormat(storage)
   listeners.get(storage)?.onWrite()
 }
 

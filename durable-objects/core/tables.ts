@@ -10,6 +10,7 @@
 import { getTableColumns, type Placeholder, type SQL, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
 import { customType, type SQLiteColumn, type SQLiteTable } from 'drizzle-orm/sqlite-core'
+import { newerDataError } from '../../protocol/core/edge/newer-data.ts'
 import { deleteEverything, markStored } from './storage-events.ts'
 
 export type Database = ReturnType<typeof drizzle>
@@ -47,10 +48,16 @@ export class Tables {
   readonly #versionKey: string
   #database: Database | undefined
 
+  /** Throws if a newer release has migrated the tables, before their owner can change anything. */
   constructor(storage: DurableObjectStorage, { name, steps }: Migrations) {
     this.#storage = storage
     this.#steps = steps
     this.#versionKey = `schema:${name}`
+
+    const appliedCount = storage.kv.get<number>(this.#versionKey) ?? 0
+    if (appliedCount > steps.length) {
+      throw newerDataError(`${appliedCount} migrations of ${name}`)
+    }
   }
 
   /**

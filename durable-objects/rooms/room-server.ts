@@ -6,6 +6,7 @@
 import { type Connection, type ConnectionContext, Server } from 'partyserver'
 import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeTags, PlatformStore, type Tags } from '../core/sockets/socket-store.ts'
+import { refuseNewerFormat } from '../core/storage-format.ts'
 
 /** partyserver writes the object's name to this key, unless it finds it there already. */
 const NAME_KEY = '__ps_name'
@@ -29,6 +30,7 @@ export class RoomServer<Settings> extends Server<Settings & Cloudflare.Env> {
 
   constructor(ctx: DurableObjectState, env: Settings & Cloudflare.Env) {
     super(ctx, env)
+    refuseNewerFormat(ctx.storage)
 
     // Nothing would ever delete the name, so every room that was opened once would keep a database.
     const { storage, id } = ctx

@@ -4,6 +4,7 @@
 import type { Hono, MiddlewareHandler, Next } from 'hono'
 import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { isNewerDataError, NEWER_DATA_PROBLEM } from '../../protocol/core/edge/newer-data.ts'
 import type { EdgeContext, EdgeHonoEnv, Env } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse, Unavailable } from '../core/refusal.ts'
 import { settingsIfValid } from '../core/settings.ts'
@@ -104,6 +105,11 @@ export function errorResponse(error: Error, c: EdgeContext): Response {
 
   if (error instanceof Unavailable) {
     return refuse(c, 503, 'unavailable', error.message, { retryAfterMs: error.retryAfterMs })
+  }
+
+  // The client is not the outdated one, so it should keep trying until the next deploy.
+  if (isNewerDataError(error)) {
+    return refuse(c, 503, 'unavailable', NEWER_DATA_PROBLEM)
   }
 
   if (error instanceof Misconfigured) {
