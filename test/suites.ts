@@ -134,7 +134,7 @@ const SLOW = [
 
 const WITH_CHROMIUM = [
   '*.browser',
-  '{conformance,apps/*}.build',
+  '{conformance,apps/*,two-releases}.build',
   'examples/{nextjs,partykit,worker,workspace}.build',
   'short.faults',
   '{pages,webassembly}.recipes',

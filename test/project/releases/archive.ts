@@ -1,10 +1,8 @@
-// Reads and writes the archive of one release: everything that its edge and its clients stored, and
-// the frames that they exchanged.
+// Reads and writes the archive of one release: everything that its edge and its clients stored.
 
 import { globSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
-import type { RecordedMessage } from './frames.ts'
 import type { Facts } from './scenario.ts'
 
 export interface Archive {
@@ -12,7 +10,6 @@ export interface Archive {
   /** The content of each file in base64, by its relative path. */
   readonly files: Readonly<Record<string, string>>
   readonly wireVersion: number
-  readonly messages: readonly RecordedMessage[]
 }
 
 const SUFFIX = '.json.br'
