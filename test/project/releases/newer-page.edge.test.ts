@@ -31,7 +31,7 @@ async function expectNoBan(socket: RoomSocket | MailSocket, peer: Uint8Array, fr
 
 it.each([
   ['a new type of frame', UNKNOWN_FRAME],
-  ['a new field in a known frame', Uint8Array.of(FRAME.passWanted, 1)],
+  ['a new field in a known frame', Uint8Array.of(FRAME.drained, 0, 0, 0, 0, 1)],
   ['a message to a new feature', encodeFeatureMessage({ feature: 'new', bytes: UNKNOWN_FRAME })],
 ])('a room bans nobody for %s', (name, frame) =>
   administered(async () => {

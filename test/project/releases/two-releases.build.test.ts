@@ -84,8 +84,8 @@ describe.each(previousSource ? ['current', 'previous'] : ['current'])('at the %s
 
   async function visit(tab: Page, url: string): Promise<void> {
     await tab.goto(url)
-    await poll(tab, 'waypost.status().report.mail?.state').toBe('open')
-    await poll(tab, '[board.state, news.state]').toEqual(['online', 'online'])
+    await tab.waitForFunction(`waypost.status().report.mail?.state === 'open'`)
+    await tab.waitForFunction(`board.state === 'online' && news.state === 'online'`)
   }
 
   async function inBothDirections(check: (from: Page, to: Page, word: string) => Promise<void>) {
@@ -114,7 +114,7 @@ describe.each(previousSource ? ['current', 'previous'] : ['current'])('at the %s
     await bob.evaluate('waypost.close()')
     await ada.evaluate(`mail.send('waiting', { to: { userId: 'bob' } })`)
     await visit(bob, bob.url().replace('/previous', '/current'))
-    await inBothDirections((tab) => poll(tab, 'room.peers.length').toBe(1))
+    await Promise.all([ada, bob].map((tab) => tab.waitForFunction('room.peers.length === 1')))
   })
 
   afterAll(() => cleanups.disposeAsync())
