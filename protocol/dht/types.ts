@@ -172,9 +172,8 @@ export type ShardAnswer = DhtAnswer | Moved
 
 /**
  * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has
- * more than a quarter of the requested lifetime left. For `provide`, `accepted` is the number of
- * keys that were accepted. A key is not accepted if the same peer has already provided it in a
- * newer list.
+ * enough of the requested lifetime left. For `provide`, `accepted` is the number of keys that were
+ * accepted. A key is not accepted if the same peer has already provided it in a newer list.
  */
 export interface Stored {
   readonly kind: 'stored'

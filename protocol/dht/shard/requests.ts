@@ -245,11 +245,26 @@ function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: number): W
     return compareIpnsRows(incoming, existing, nowMs)
   }
 
-  // A value's key is its hash, so its content is always the same.
-  const isRefresh = incoming.slot === 'value' || hasSameContent(incoming.bytes, existing.bytes)
-  return isRefresh
+  if (incoming.slot === 'value') {
+    return compareValueRows(incoming, existing, nowMs)
+  }
+
+  return hasSameContent(incoming.bytes, existing.bytes)
     ? judgeRefresh(incoming, existing, nowMs)
     : preferGreaterDigest(incoming, existing)
+}
+
+/** A put that would add less than this share of its lifetime, such as a retry, writes nothing. */
+const VALUE_EXTENSION_SHARE_MIN = 0.01
+
+/**
+ * A value's key is its hash, so only its expiry can differ. No client renews a value by itself, so
+ * we cannot count on a later refresh, as we do for other records.
+ */
+function compareValueRows(incoming: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+  const extensionMs = incoming.expiresAtMs - existing.expiresAtMs
+  const lifetimeMs = incoming.expiresAtMs - nowMs
+  return extensionMs >= lifetimeMs * VALUE_EXTENSION_SHARE_MIN ? 'write' : 'unchanged'
 }
 
 /**

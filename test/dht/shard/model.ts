@@ -151,7 +151,7 @@ export class Model {
   #compare(next: StoredRecord, end: number, { record, expiresAtMs }: ModelRecord, nowMs: number) {
     const refresh = lastsLonger(end, expiresAtMs, nowMs) ? 'write' : 'leave'
     if (next.kind === 'value' || record.kind === 'value') {
-      return refresh
+      return end - expiresAtMs >= (end - nowMs) * 0.01 ? 'write' : 'leave'
     }
 
     if (next.sequence !== record.sequence) {

@@ -234,6 +234,7 @@ export const PLATFORM = {
   setInterval: (ring: () => void, ms: number) => realm().setTimer(ring, ms, true),
   clearTimeout: clearTimer,
   clearInterval: clearTimer,
+  scheduler: { wait: (ms: number) => new Promise<void>((done) => realm().setTimer(done, ms)) },
   queueMicrotask: (task: () => void) => void Promise.resolve().then(task),
   reportError: (error: unknown) => realm().uncaught(error),
   CryptoKey: ToyKey,
