@@ -28,3 +28,17 @@ export function deleteEverything(storage: DurableObjectStorage): Promise<void> {
 
 /** Holds the id of an object's last restore. Backups leave out keys with this prefix. */
 export const RESTORE_KEY = '_recovery_restore'
+
+const blankChecks = new WeakMap<DurableObjectStorage, () => boolean>()
+
+/**
+ * An object is *blank* while it holds only what a mere visit has written, so a restore may replace
+ * it. An object that can be in this state passes a function that recognizes it.
+ */
+export function setBlankCheck(storage: DurableObjectStorage, check: () => boolean): void {
+  blankChecks.set(storage, check)
+}
+
+export function isBlank(storage: DurableObjectStorage): boolean {
+  return blankChecks.get(storage)?.() ?? false
+}

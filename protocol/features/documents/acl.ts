@@ -290,6 +290,11 @@ export class DocumentAcl {
     return obsolete.map(({ version: entryIndex }) => this.setEnvelopes(entryIndex, []))
   }
 
+  /** True if there are only the entries that opening a new document writes, which can be redone. */
+  get isInitial(): boolean {
+    return this.entries.every(({ kind }) => kind === 'create' || kind === 'group')
+  }
+
   /**
    * A client may learn entries from a peer that the edge then turns out not to have. This discards
    * the entries after a version, but never the first entry or a rotation of the keys. Returns true

@@ -70,7 +70,7 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['alerts/test', /^$/],
   ['network/metrics', /"stepMs":86400000/],
   ['backup "', /^Saved \d+ rows of \d+ objects?/],
-  ['restore', /^Restored 0 objects.*\nSkipped/],
+  ['restore', /Skipped \d+ objects? with data/],
   ['--replace', /^Restored [1-9]\d* objects? in [\d.]+ s\.\n$/],
   ['drill', /The drill passed/],
   ['topology', /"restricted":false|"peers":\[/],

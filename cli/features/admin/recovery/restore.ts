@@ -57,8 +57,9 @@ async function restoreAndReport(api: AdminApi, file: string, options: RestoreOpt
   say(`Restored ${plural(restored, 'object')} in ${secondsSince(startMs)}.`)
 
   if (skipped > 0) {
-    say(
-      `Skipped ${plural(skipped, 'object')} with data, in ${[...skippedStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
+    throw new CommandError(
+      `Skipped ${plural(skipped, 'object')} with data, in ${[...skippedStores].join(', ')}.`,
+      '--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.',
     )
   }
 }

@@ -237,7 +237,7 @@ export class Membership implements MembersView {
   async readPage(page: LogPage): Promise<'complete' | 'incomplete' | 'conflict'> {
     const { acl } = this
     if (!(await this.add(page.acl))) {
-      return 'conflict'
+      return this.#reportConflict()
     }
     if (page.aclVersion > acl.version) {
       return 'incomplete'
@@ -245,7 +245,7 @@ export class Membership implements MembersView {
 
     // The same hash at the edge's version proves that both ACLs have the same entries.
     if (!equalBytes(acl.hashAt(page.aclVersion), page.aclHash)) {
-      return 'conflict'
+      return this.#reportConflict()
     }
 
     if (page.aclVersion > this.#confirmedVersion) {
@@ -254,6 +254,18 @@ export class Membership implements MembersView {
     }
 
     return 'complete'
+  }
+
+  /**
+   * The backend adds a room's first groups again on an edge that has lost them, and a restore then
+   * brings back the original entries. Both grant the same keys, so ours may be dropped.
+   */
+  #reportConflict(): 'conflict' {
+    if (this.acl.isInitial) {
+      this.#confirmedVersion = Math.min(this.#confirmedVersion, 1)
+    }
+
+    return 'conflict'
   }
 
   /**

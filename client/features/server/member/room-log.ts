@@ -538,7 +538,8 @@ export class RoomLog {
 
     const progress = await members.readPage(page)
     if (progress === 'conflict') {
-      throw problemError('unverified')
+      const mayStartOver = acl.isInitial && members.dropUnconfirmed()
+      throw mayStartOver ? new SyncFailure() : problemError('unverified')
     }
     if (progress === 'incomplete') {
       return this.#readRequest()

@@ -9,7 +9,7 @@ import {
   type PageWrite,
   STAGED_ROW_BYTES,
 } from '../../../../protocol/features/admin/recovery/pages.ts'
-import { RESTORE_KEY } from '../../../core/storage-events.ts'
+import { isBlank, RESTORE_KEY } from '../../../core/storage-events.ts'
 import { fromJsonSafe, toJsonSafe } from './values.ts'
 
 /** The prefix of this feature's own keys and tables, which are excluded from backups. */
@@ -178,7 +178,7 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   const { sql } = storage
 
   return storage.transactionSync((): WriteResult => {
-    if (!write.mayReplace && hasData(storage)) {
+    if (!write.mayReplace && hasData(storage) && !isBlank(storage)) {
       discardStagedPages(sql)
       return { outcome: 'skipped' }
     }

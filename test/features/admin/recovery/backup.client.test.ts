@@ -64,7 +64,7 @@ it('restore recovers mail, documents, attachments and the blacklist after the ed
 
   expect((await runCli(['restore', edge.url, file])).output).toMatch(/^Restored [1-9]\d* objects/)
   expect((await runCli(['restore', edge.url, file])).output).toMatch(
-    /^Restored 0 objects.*\nSkipped \d+ objects with data/,
+    /^Restored 0 objects.*Skipped \d+ objects with data/s,
   )
   expect(await blacklist()).toContain(spammer)
   await shows(await openPrivateDocument(await openClient(edge.url), link).ready, 'a shared text')
