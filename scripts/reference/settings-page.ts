@@ -11,7 +11,7 @@ that is running with an invalid value answers every request with \`misconfigured
 { "vars": { "ORIGINS": "https://my-app.example" } }
 \`\`\`
 
-Cloudflare limits each setting and secret to 5 KB. That is about 135 UUIDs in \`TOKENS_REVOKED\`, or 250 IPv4 ranges in \`ADDRESSES\`. For longer
+Cloudflare limits each setting and secret to 5 KB. That is about 250 IPv4 ranges in \`ADDRESSES\`. For longer
 lists, use an [\`authorize\` hook](../guides/access.md) or Cloudflare's firewall.
 
 Most apps set only a few of them. Limits that are not listed here are fixed, and each guide names those of its feature.`

@@ -64,11 +64,6 @@ const ACCESS_SETTINGS = {
     'Key with which your server signs access tokens. Setting it closes the edge to users without a token',
     requireStrongSecret,
   ),
-  // As a secret, this list stays out of wrangler.toml, and `wrangler secret put` can change it.
-  TOKENS_REVOKED: secret(
-    'Revoked user ids and token ids (`jti`), separated by commas',
-    (_name, raw) => parseIds(raw),
-  ),
 }
 
 /** Throws its own error, because the usual message for an invalid setting quotes the value. */
@@ -78,11 +73,6 @@ function requireStrongSecret(name: string, raw: string): string {
   }
 
   return raw
-}
-
-function parseIds(raw: string): ReadonlySet<string> {
-  const ids = raw.split(',').map((id) => id.trim())
-  return new Set(ids.filter((id) => id !== ''))
 }
 
 /**

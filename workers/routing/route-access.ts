@@ -23,7 +23,6 @@ import {
   Denial,
   decideAccess,
   issueLease,
-  TOKEN_REVOKED,
   UNEXPECTED_TOKEN,
 } from '../core/access/authorization.ts'
 import { readPeerCredentials } from '../core/access/credentials.ts'
@@ -184,7 +183,7 @@ async function refuseDenied(
 
   // `onDenied` calls Durable Objects, which strangers must not be able to trigger at will. Each
   // call also counts against the peer's rate limit.
-  if (onDenied !== undefined && !isStranger(c, denial)) {
+  if (onDenied !== undefined && !isStranger(c)) {
     const limitRefusal = await checkRateLimitAndBan(c, peer)
     if (limitRefusal === undefined) {
       onDenied(c)
@@ -195,14 +194,14 @@ async function refuseDenied(
 }
 
 /** True if nothing suggests that a caller who was denied has ever been admitted to this network. */
-function isStranger(c: EdgeContext, denial: Denial): boolean {
+function isStranger(c: EdgeContext): boolean {
   const access = c.get('access') ?? c.get('tokenAccess')
   if (access !== undefined) {
     return !isForNetwork(access, c.get('network'))
   }
 
-  // A hook's refusal and a revoked token name no network, so this one could be invented.
-  const mayBeFormerUser = accessMode(c) === 'hook' || denial.reason === TOKEN_REVOKED
+  // A hook's refusal names no network, so this one could be invented.
+  const mayBeFormerUser = accessMode(c) === 'hook'
   return !mayBeFormerUser || findUnlistedNetwork(c) !== undefined
 }
 

@@ -92,7 +92,7 @@ it('a stranger without a token wakes no room by claiming to reconnect', async ()
   const reconnectWith = (credentials: string) => {
     const offered = joinSubprotocols(join, credentials).join(', ')
     const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': offered }
-    const settings = { ...CLOSED, TOKENS_REVOKED: 'bob', ROOMS: { getByName } }
+    const settings = { ...CLOSED, ROOMS: { getByName } }
 
     return askWith(settings, `${ORIGIN}/v1/rooms/asleep`, { headers })
   }
@@ -101,7 +101,7 @@ it('a stranger without a token wakes no room by claiming to reconnect', async ()
   await reconnectWith(await passFor(join.peer))
   expect(getByName).not.toHaveBeenCalled()
 
-  await reconnectWith(await credentialsOf(join.peer, { userId: 'bob' }))
+  await reconnectWith(await credentialsOf(join.peer, { userId: 'bob', rooms: [] }))
   expect(getByName).toHaveBeenCalledOnce()
 })
 

@@ -382,12 +382,10 @@ describe('on a closed edge', () => {
 
     const variables = { authorize: () => false as const }
     const hook = { env: { NETWORKS: 'listed' }, variables }
-    const revoked = { env: { ...CLOSED, TOKENS_REVOKED: 'ada' } }
 
     expect(await wakes({ rooms: [] })).toBe(true)
     expect(await wakes({ network: 'other' })).toBe(false)
     expect(await wakes({}, { bearer: await passFor(ada) })).toBe(false)
-    expect(await wakes({ userId: 'ada' }, revoked)).toBe(true)
     expect(await wakes({}, { variables })).toBe(true)
     expect(await wakes({}, hook)).toBe(true)
     expect(await wakes({}, { ...hook, url: '/lobby?network=invented' })).toBe(false)
@@ -477,8 +475,6 @@ describe('on a closed edge', () => {
     expect((await withHook({ rooms: [] })).outcome).toBe('403 not-allowed')
     expect((await withHook({ rooms: undefined }, { rooms: [] })).outcome).toBe('403 not-allowed')
     expect((await withHook({}, { expiresAt: new Date(0) })).outcome).toBe('403 token-expired')
-    const revoked = await withHook({ userId: 'ada' }, {}, { TOKENS_REVOKED: 'ada' })
-    expect(revoked.error?.message).toBe('the user was revoked')
   })
 
   it("a renewal passes the caller's new lease to the socket's object", async () => {

@@ -36,7 +36,7 @@ beforeAll(async () => {
   await new Promise<void>((resolve) => keyServer.listen(0, '127.0.0.1', resolve))
   const TOKEN_JWKS_URL = `http://127.0.0.1:${(keyServer.address() as AddressInfo).port}`
   edge = await LocalEdge.start({
-    vars: { ...CLOSED, TOKEN_JWKS_URL, TOKENS_REVOKED: 'mallory, stolen' },
+    vars: { ...CLOSED, TOKEN_JWKS_URL },
   })
 })
 afterAll(async () => {
@@ -68,8 +68,6 @@ it.each([
   ['no right to join', ours({ rights: ['mail'] }), "right 'join'"],
   ['an expiry in the past', ours({ expiresAt: new Date(1e12) }), 'expired'],
   ['no expiry', signed('HS256', {}), '`exp`'],
-  ['a revoked user', ours({ userId: 'mallory' }), 'revoked'],
-  ['a revoked id', signed('HS256', { exp, jti: 'stolen' }), 'revoked'],
   ['a signature from another secret', () => createToken('x'.repeat(32), {}), 'invalid token'],
   ['no signature', () => new UnsecuredJWT({ exp }).encode(), 'invalid token'],
   ['another audience', signed('ES256', { exp, aud: 'other' }), 'another audience'],

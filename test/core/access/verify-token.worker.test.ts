@@ -88,14 +88,6 @@ describe('a token that is signed with TOKEN_SECRET', () => {
 
     expect(log).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('unsupported key'))
   })
-
-  it('can be revoked by its user or by its own id', async () => {
-    for (const payload of [{ sub: 'gone' }, { jti: 'gone' }]) {
-      expect(await verify(signed(payload), { TOKEN_SECRET, TOKENS_REVOKED: 'gone' })).toBe(
-        'the token was revoked',
-      )
-    }
-  })
 })
 
 async function signer(alg: string, kid = alg) {

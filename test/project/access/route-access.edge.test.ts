@@ -217,7 +217,6 @@ const CLOSED_EDGE: readonly Row[] = [
   ['a token without a pass', { access: {} }, [...PUBLIC, 'compat']],
   ['a token with another secret', { ...user({}), secret: `not ${TOKEN_SECRET}` }, PUBLIC],
   ['an expired token', user({ expiresAt: new Date(Date.now() - 1_000) }), PUBLIC],
-  ['the token of a revoked user', user({ userId: 'revoked' }), PUBLIC],
   ['a token without limits', user({}), OF_USERS],
   ['a pass for another network', { pass: [PEER, 'other'], access: {} }, [...PUBLIC, 'compat']],
   ['a token for another network', user({ network: 'other' }), PUBLIC],
@@ -307,7 +306,7 @@ const edgeWith = (vars: object, authorize?: () => Access) =>
     { ADMIN_TOKEN, NETWORK_VIEW: 'admin', ...vars },
     { changes, ...(authorize && { authorize }) },
   )
-const closedEdge = edgeWith({ TOKEN_SECRET, TOKENS_REVOKED: 'revoked' })
+const closedEdge = edgeWith({ TOKEN_SECRET })
 const REFUSALS = /^(not-allowed|token-expired|pass-\w+|admin-missing|admin-wrong)$/
 
 async function expectAdmitted(

@@ -182,10 +182,6 @@ export async function decideAccess(
     return access
   }
 
-  if (access.userId !== undefined && c.get('settings').TOKENS_REVOKED.has(access.userId)) {
-    return new Denial('the user was revoked')
-  }
-
   // We record the access even if it falls short, because a route's `onDenied` needs the user's id.
   c.set('access', access)
 
@@ -265,8 +261,6 @@ function requiredAccess(network: string, right: Right | undefined, room?: string
 // Verifies the JWTs that an application's server issues: HS256 with TOKEN_SECRET, and ES256 or
 // EdDSA with the keys at TOKEN_JWKS_URL.
 
-export const TOKEN_REVOKED = 'the token was revoked'
-
 /**
  * Resolves to the token's access, or to a denial. Rejects with `Unavailable` if the keys cannot be
  * downloaded.
@@ -279,7 +273,7 @@ export async function verifyToken(
     return new Denial('this edge needs a token; pass the `token` option to createClient()')
   }
 
-  const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
+  const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE } = settings
   const algorithms = [
     ...(TOKEN_SECRET ? ['HS256'] : []),
     ...(TOKEN_JWKS_URL ? ['ES256', 'EdDSA', 'Ed25519'] : []),
@@ -292,7 +286,7 @@ export async function verifyToken(
       algorithms,
       requiredClaims: ['exp'],
     })
-    const { sub: userId, jti, aud } = payload
+    const { aud } = payload
 
     // We check the audience, because the same key may also sign tokens for other purposes.
     // A token signed with TOKEN_SECRET may also have our default audience, or none.
@@ -303,10 +297,6 @@ export async function verifyToken(
       return new Denial(
         'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge',
       )
-    }
-
-    if ([userId, jti].some((id) => id !== undefined && TOKENS_REVOKED.has(id))) {
-      return new Denial(TOKEN_REVOKED)
     }
 
     return toAccess(payload)
