@@ -12,6 +12,7 @@ import { prepareDevVars } from './dev-vars.ts'
 import { BUILT_ASSETS } from './local-edge/local-edge.ts'
 import { isAtLeast, readVersion, testedVersion, WAYPOST_FOLDER } from './tools.ts'
 import { addEdge } from './worker/add-edge.ts'
+import { findHashedFiles } from './worker/hashed-files.ts'
 import { addDashboardPages, prepareSite, RELEASE_FILE } from './worker/site.ts'
 import { checkVars, findBuiltConfig } from './worker/wrangler-config.ts'
 
@@ -45,6 +46,7 @@ export function waypost(options: WaypostOptions & PluginConfig = {}): Plugin[] {
   /** `vite preview` reads the built configuration, and leaves this undefined. */
   let worker: WorkerConfig | undefined
   let hasMinifyOption = false
+  const hashedFiles: string[] = []
 
   function customize(config: WorkerConfig): void {
     const changes = typeof customizer === 'function' ? customizer(config) : customizer
@@ -89,9 +91,16 @@ export function waypost(options: WaypostOptions & PluginConfig = {}): Plugin[] {
       middlewares.use(dashboardMiddleware(edgePath))
     },
 
+    writeBundle(output, bundle) {
+      const { name, config } = this.environment
+      if (name === 'client') {
+        hashedFiles.push(...findHashedFiles(bundle, output, config.build))
+      }
+    },
+
     buildApp: {
       order: 'post',
-      handler: async (builder) => finishBuild(builder, worker?.assets, edgePath),
+      handler: async (builder) => finishBuild(builder, worker?.assets, edgePath, hashedFiles),
     },
   }
 
@@ -158,7 +167,12 @@ function dashboardMiddleware(edgePath: string): Connect.NextHandleFunction {
   }
 }
 
-function finishBuild(builder: ViteBuilder, assets: WorkerConfig['assets'], edgePath: string): void {
+function finishBuild(
+  builder: ViteBuilder,
+  assets: WorkerConfig['assets'],
+  edgePath: string,
+  hashedFiles: readonly string[],
+): void {
   const { root, environments } = builder.config
   const configPath = findBuiltConfig(root)
   if (configPath === undefined || environments.client === undefined) {
@@ -174,8 +188,8 @@ function finishBuild(builder: ViteBuilder, assets: WorkerConfig['assets'], edgeP
   }
 
   const hasFallbackPage = (assets?.not_found_handling ?? 'none') !== 'none'
-  const hashedFiles = prepareSite(site, edgePath, { hasFallbackPage })
-  writeFileSync(join(workerFolder, RELEASE_FILE), JSON.stringify(hashedFiles))
+  const release = prepareSite(site, edgePath, hashedFiles, { hasFallbackPage })
+  writeFileSync(join(workerFolder, RELEASE_FILE), JSON.stringify(release))
 
   if (hasFallbackPage && !assets?.run_worker_first) {
     addDashboardPages(site, edgePath)

@@ -34,27 +34,28 @@ const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 /** Code has a higher limit, because the page may not start without it. */
 const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
 
-/** Adds our files to the built site, and returns the site's hashed files. */
+/** Adds our files to the built site, and returns those of the `hashedFiles` that it has. */
 export function prepareSite(
   site: string,
   edgePath: string,
+  hashedFiles: readonly string[],
   { hasFallbackPage = false } = {},
 ): string[] {
   mkdirSync(site, { recursive: true })
   const files = listFiles(site)
+  const hashed = files.filter((file) => hashedFiles.includes(file))
 
-  // A folder's rule would also cache the fallback page for a year, in a missing file's place.
-  const folderRules = hashedFolders(files).map((folder) => `${folder}*`)
-  writeHeaders(site, files, hasFallbackPage ? hashedFiles(files) : folderRules)
+  // A wildcard would also cache the fallback page for a year, in a missing file's place.
+  writeHeaders(site, files, hasFallbackPage ? hashed : coveringPatterns(hashed, files))
 
   if (files.includes('/index.html') && !files.includes('/sw.js')) {
-    writeServiceWorker(site, files, edgePath)
+    writeServiceWorker(site, files, hashed, edgePath)
   }
 
   cpSync(BUILT_ASSETS, site, { recursive: true })
   appendFileSync(join(site, '.assetsignore'), '.env\n.env.*\n.dev.vars*\n.git\n')
 
-  return hashedFiles(files)
+  return hashed
 }
 
 /**
@@ -99,9 +100,12 @@ function writeHeaders(site: string, files: readonly string[], immutable: readonl
 }
 
 /** Writes sw.js with a version that changes whenever one of its cached files does. */
-function writeServiceWorker(site: string, files: readonly string[], edgePath: string): void {
-  const hashed = hashedFiles(files)
-
+function writeServiceWorker(
+  site: string,
+  files: readonly string[],
+  hashed: readonly string[],
+  edgePath: string,
+): void {
   // To start offline, the index page also needs those of its scripts and styles that have no hash.
   const indexPreloads = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
   const indexAssets = indexPreloads.map(({ file }) => file)
@@ -203,24 +207,6 @@ function headersFile(
   return `${rules.slice(0, Math.max(RULES_MAX - appRuleCount, 0)).join('')}${appRules}`
 }
 
-// ---- hashed files -------------------------------------------------------------------------------
-
-/**
- * Matches the content hash that bundlers put before a file extension: eight base64url characters,
- * or at least eight hex digits.
- */
-const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
-/**
- * Ordinary names are made of these parts, as in facebook, SemiBold, 20260101, 1200x630 and dark-2x.
- */
-const NAME_PARTS = {
-  word: '[A-Z]?[a-z]{2,}',
-  acronym: '[A-Z]{2,}(?![a-z])',
-  number: '\\d+x?',
-  separator: '[_-]',
-}
-const ORDINARY_NAME = new RegExp(`^(?:${Object.values(NAME_PARTS).join('|')})+$`)
-
 /** Returns the URL paths of the site's files, except hidden ones. */
 function listFiles(source: string, folder = '/'): string[] {
   return readdirSync(join(source, folder))
@@ -233,49 +219,23 @@ function listFiles(source: string, folder = '/'): string[] {
     )
 }
 
-/** Returns the files in `hashedFolders`, which can be trusted never to change. */
-function hashedFiles(files: readonly string[]): string[] {
-  const folders = hashedFolders(files)
-  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
-}
-
 /**
- * Returns the topmost folders below `parent` that hold only files with content hashes. The site's
- * root never counts, because its rule would cover every URL, even those that are not files.
+ * Returns a few patterns that match all hashed files and no others. The site's root gets no
+ * wildcard, because that would cover every URL, even those that are not files.
  */
-export function hashedFolders(files: readonly string[], parent = '/'): string[] {
-  return listSubfolders(files, parent).flatMap((folder) => {
-    const filesInFolder = files.filter((file) => file.startsWith(folder))
-    return areAllHashed(filesInFolder) ? [folder] : hashedFolders(filesInFolder, folder)
+function coveringPatterns(hashed: readonly string[], files: readonly string[]): string[] {
+  const unhashed = files.filter((file) => !hashed.includes(file))
+
+  const patterns = hashed.map((file) => {
+    const topFolder = file.slice(0, file.indexOf('/', 1) + 1)
+    const neighbours = unhashed.filter((other) => other.startsWith(topFolder))
+    const suffix = neighbours.length === 0 ? '' : posix.extname(file)
+
+    const isTooWide = topFolder === '' || neighbours.some((other) => other.endsWith(suffix))
+    return isTooWide ? file : `${topFolder}*${suffix}`
   })
-}
 
-/** Returns the folders directly in `parent`, as paths that end with a slash. */
-function listSubfolders(files: readonly string[], parent: string): string[] {
-  const subfolders = new Set<string>()
-  for (const file of files) {
-    const slashIndex = file.indexOf('/', parent.length)
-    if (slashIndex !== -1) {
-      subfolders.add(file.slice(0, slashIndex + 1))
-    }
-  }
-
-  return [...subfolders]
-}
-
-/**
- * A wrong guess would leave an outdated file in browser caches for a year. So every name must seem
- * to have a hash, and at least half of those must also look random.
- */
-function areAllHashed(files: readonly string[]): boolean {
-  const hashes = files.flatMap((file) => HASH.exec(posix.basename(file))?.[1] ?? [])
-  const randomCount = hashes.filter(looksRandom).length
-
-  return hashes.length === files.length && 2 * randomCount >= files.length
-}
-
-function looksRandom(hash: string): boolean {
-  return !ORDINARY_NAME.test(hash)
+  return [...new Set(patterns)]
 }
 
 // ---- earlier releases ---------------------------------------------------------------------------

@@ -89,7 +89,9 @@ export class ExampleApp {
   }
 
   write(name: string, text: string): void {
-    writeFileSync(join(this.folder, name), text)
+    const path = join(this.folder, name)
+    mkdirSync(dirname(path), { recursive: true })
+    writeFileSync(path, text)
   }
 
   /**

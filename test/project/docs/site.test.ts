@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished } from 'vitest'
-import { hashedFolders, prepareSite } from '../../../cli/worker/site.ts'
+import { prepareSite } from '../../../cli/worker/site.ts'
 
 /** Returns the prepared files in the site's top folder. */
 function prepared(files: Readonly<Record<string, string>>, options = {}): Record<string, string> {
@@ -17,7 +17,8 @@ function prepared(files: Readonly<Record<string, string>>, options = {}): Record
     writeFileSync(join(folder, 'dist', name), text)
   }
 
-  prepareSite(join(folder, 'dist'), '/edge', options)
+  const hashed = Object.keys(files).flatMap((name) => (name.includes('B4x_9Qz1') ? `/${name}` : []))
+  prepareSite(join(folder, 'dist'), '/edge', hashed, options)
   const top = readdirSync(join(folder, 'dist'), { withFileTypes: true }).filter((entry) =>
     entry.isFile(),
   )
@@ -28,28 +29,14 @@ function prepared(files: Readonly<Record<string, string>>, options = {}): Record
 }
 
 it.each([
-  [
-    ['/assets/index-B4x_9Qz1.js', '/assets/index-B4x_9Qz1.js.map', '/assets/a-kqzvhrtw.css'],
-    ['/assets/'],
-  ],
-  [['/static/js/main.3f2a9c1b7d.chunk.js', '/static/media/logo.svg'], ['/static/js/']],
-  [['/assets/index-B4x_9Qz1.js', '/assets/logo.svg'], []],
-  [['/index-B4x_9Qz1.js'], []],
-  [
-    [
-      '/a/icon-facebook.svg',
-      '/b/Inter-SemiBold.woff2',
-      '/c/photo-20260101.jpg',
-      '/d/og-1200x630.png',
-    ],
-    [],
-  ],
-])(
-  'given the files %j, identifies %j as the folders with only content-hashed files',
-  (files, folders) => {
-    expect(hashedFolders(files)).toEqual(folders)
-  },
-)
+  [['assets/a-B4x_9Qz1.js', 'assets/css/a-B4x_9Qz1.css', 'logo.svg'], ['/assets/*']],
+  [['assets/a-B4x_9Qz1.js', 'assets/b-B4x_9Qz1.js', 'assets/logo.svg'], ['/assets/*.js']],
+  [['assets/a-B4x_9Qz1.js', 'assets/vendor/plain.js'], ['/assets/a-B4x_9Qz1.js']],
+  [['a-B4x_9Qz1.js'], ['/a-B4x_9Qz1.js']],
+])('given the files %j, caches %j for a year', (files, patterns) => {
+  const { _headers: headers } = prepared(Object.fromEntries(files.map((file) => [file, ''])))
+  expect(headers?.match(/^\/.*/gm)).toEqual(patterns)
+})
 
 it('does not let the fallback page be cached in the place of a missing script', () => {
   const { _headers: headers } = prepared({ 'assets/a-B4x_9Qz1.js': '' }, { hasFallbackPage: true })
