@@ -8,7 +8,7 @@ import { newSecret } from '../dev-vars.ts'
 import { BUILT_EDGE } from '../local-edge/local-edge.ts'
 import { refuseIfAuthIsOnlyLocal } from '../open-edge.ts'
 import { CommandError, say } from '../terminal.ts'
-import { addEarlierReleases, readRelease } from '../worker/site.ts'
+import { addEarlierReleases, readRelease, withholdDotfiles } from '../worker/site.ts'
 import { importSettingChecks, readWranglerConfig } from '../worker/wrangler-config.ts'
 
 /**
@@ -115,6 +115,7 @@ function copySite(configPath: string, original: string, workFolder: string): str
   rmSync(copy, { recursive: true, force: true })
   cpSync(resolve(dirname(configPath), original), copy, { recursive: true, dereference: true })
   addEarlierReleases(copy, readRelease(configPath) ?? [], join(workFolder, 'releases'))
+  withholdDotfiles(copy) // The site need not have been built with our plugin.
 
   return copy
 }

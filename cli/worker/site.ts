@@ -53,9 +53,15 @@ export function prepareSite(
   }
 
   cpSync(BUILT_ASSETS, site, { recursive: true })
-  appendFileSync(join(site, '.assetsignore'), '.env\n.env.*\n.dev.vars*\n.git\n')
+  withholdDotfiles(site)
 
   return hashed
+}
+
+/** Dotfiles often hold secrets. The application's rules come last, so they can make exceptions. */
+export function withholdDotfiles(site: string): void {
+  const appRules = readIfExists(site, '.assetsignore')
+  writeFileSync(join(site, '.assetsignore'), `.*\n!.well-known\n${appRules}`)
 }
 
 /**

@@ -61,7 +61,7 @@ it("keeps the application's sw.js and cache rules, and does not publish local se
   const own = { 'index.html': '', 'sw.js': 'own', _headers: '/*\n  Cache-Control: no-cache\n' }
   expect(prepared({ ...own, 'assets/index-B4x_9Qz1.js': '' })).toEqual({
     ...own,
-    '.assetsignore': expect.stringMatching(/^\.env$.*^\.dev\.vars/ms),
+    '.assetsignore': '.*\n!.well-known\n',
   })
 })
 
