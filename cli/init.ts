@@ -3,8 +3,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
-import { basename, delimiter, dirname, join, relative, resolve, sep } from 'node:path'
-import { VERSION } from '../protocol/core/base/version.ts'
+import { basename, delimiter, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
 import { ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, exampleFiles, importedPackages, writeExample } from './examples.ts'
 import { CommandError, say } from './terminal.ts'
@@ -221,13 +220,13 @@ function addDependencies(folder: string, example: string, template: PackageJson)
 
   const { dependencies, devDependencies } = readPackageJson(folder) ?? {}
   const installed = { ...dependencies, ...devDependencies }
-  const versions: PackageJson['dependencies'] = {
-    ...template.dependencies,
-    waypost: ownSpecifier(folder),
-  }
+  const findSpecifier = (name: string) =>
+    name === 'waypost'
+      ? ownSpecifier(folder)
+      : (template.dependencies?.[name] ?? testedVersion(name))
   const pinMissing = (names: readonly string[]) => {
     const missing = names.filter((name) => !(name in installed)).sort()
-    return Object.fromEntries(missing.map((name) => [name, versions[name] ?? testedVersion(name)]))
+    return Object.fromEntries(missing.map((name) => [name, findSpecifier(name)]))
   }
 
   return {
@@ -242,18 +241,30 @@ function hasRecentNode(): boolean {
   return isAtLeast(stdout?.trim().replace(/^v/, '') ?? '0', NODE_VERSION_MIN)
 }
 
-/** Returns the tarball that this package was installed from, or else its version. */
+/**
+ * Returns the source from which this package was installed. We never fall back on the registry,
+ * where the name may belong to someone else.
+ */
 function ownSpecifier(folder: string): string {
   for (const project of withParents(WAYPOST_FOLDER)) {
     const { dependencies, devDependencies } = readPackageJson(project) ?? {}
     const specifier = dependencies?.waypost ?? devDependencies?.waypost
-    if (specifier?.startsWith('file:')) {
-      const tarball = resolve(project, specifier.slice('file:'.length))
-      return `file:${relative(folder, tarball).replaceAll(sep, '/')}`
+    if (specifier === undefined) {
+      continue
     }
+
+    // Yarn 1 and bun write a path without `file:`.
+    const path = specifier.replace(/^(file|link):/, '')
+    const isPath = path !== specifier || isAbsolute(path) || /^\.|^[^:]+\.tgz$/.test(path)
+    return isPath
+      ? `file:${relative(folder, resolve(project, path)).replaceAll(sep, '/')}`
+      : specifier
   }
 
-  return `^${VERSION}`
+  throw new CommandError(
+    'Cannot tell where this copy of Waypost was installed from, because no package.json lists it.',
+    'Run `npm install path/to/waypost.tgz` in your project, and then `npx waypost init` there.',
+  )
 }
 
 /** There is no fixed default, because two Workers with the same name would replace each other. */

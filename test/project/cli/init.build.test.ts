@@ -1,9 +1,9 @@
 // Tests what the packed `waypost init` writes, with stand-ins for the machine's Node and package
 // managers, and that plain npm can resolve the result. The tests in test/apps run such apps.
 
-import { chmodSync, existsSync, readdirSync } from 'node:fs'
+import { chmodSync, existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, inject, it } from 'vitest'
+import { afterAll, beforeAll, expect, inject, it, onTestFinished } from 'vitest'
 import { EXAMPLES, importedPackages } from '../../../cli/examples.ts'
 import { INSTALLING, UserProject } from '../../apps/user-project.ts'
 
@@ -70,6 +70,35 @@ it("adds Node only if the machine's is too old", async () => {
 it("names an edge's Worker after the app around it", async () => {
   await init('shop/edge --example edge')
   expect(readJson('shop/edge/wrangler.json').name).toBe('shop-edge')
+})
+
+/** Changes how the project around the installed package names it. */
+function declareWaypost(waypost: string | undefined): void {
+  const path = join(project.folder, 'package.json')
+  const original = project.read('package.json')
+
+  writeFileSync(path, JSON.stringify({ dependencies: { waypost } }))
+  onTestFinished(() => writeFileSync(path, original))
+}
+
+it.each([
+  ['npm', 'file:vendor/waypost.tgz', 'file:../vendor/waypost.tgz'],
+  ['yarn', './vendor/waypost.tgz', 'file:../vendor/waypost.tgz'],
+  ['bun', 'vendor/waypost.tgz', 'file:../vendor/waypost.tgz'],
+  ['folder', '../waypost', 'file:../../waypost'],
+  ['url', 'https://example.com/waypost.tgz', 'https://example.com/waypost.tgz'],
+])('installs Waypost from where it came (%s: %s)', async (source, declared, expected) => {
+  declareWaypost(declared)
+  await init(`from-${source}`)
+
+  expect(readJson(`from-${source}/package.json`).dependencies.waypost).toBe(expected)
+})
+
+it('does not turn to the registry if it cannot tell where Waypost came from', async () => {
+  declareWaypost(undefined)
+
+  await expect(init('unknown')).rejects.toThrow('Cannot tell where')
+  expect(filesIn('.')).not.toContain('unknown')
 })
 
 it('writes a README whose links lead to pages of the package', async () => {
