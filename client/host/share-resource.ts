@@ -182,10 +182,7 @@ export class FeatureHandle<Events extends HandleEvents, Instance> extends OpenHa
   ): Promise<Result> {
     const run = async (limits?: Options) => work(this.instance as Instance, limits as Options)
 
-    return this.guard(what, options, (limits) => {
-      this.resource.client?.start() // On a server, it may still be idle.
-      return this.resource.whenReady(what, limits, run)
-    })
+    return this.guard(what, options, (limits) => this.resource.whenReady(what, limits, run))
   }
 
   /** Copies a call's argument if the call has to wait, because the caller may then change it. */

@@ -35,9 +35,9 @@ const loadLogin = () => loadCode(() => import('./login.ts'))
  * order. The client contacts the edge when something needs it, and keeps trying through outages. If
  * it is refused for good, it closes with the cause in `error`, together with all of its handles.
  *
- * On a server, the client does nothing until you await its `ready`, or that of one of its handles.
- * So the call is safe in a module that a server renders. Calls of the DHT and of experimental
- * features start it too. A Node program uses `waypost/node`.
+ * On a server, the client does nothing until you await a `ready`, or make a call such as `send`. So
+ * you can create it and open rooms in a module that a server renders. A Node program that only
+ * listens must await a `ready`, or use `waypost/node`.
  *
  * @example
  * const waypost = createClient({ edge: '/edge', auth: '/api/waypost' })

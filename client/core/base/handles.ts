@@ -42,7 +42,7 @@ export type HandleWithEvents<Events> = Omit<Handle, 'on' | 'ready'> & {
   readonly ready: Promise<never>
 }
 
-/** On a server, a client is *idle* until the application awaits one of its handles. */
+/** On a server, a client is *idle* until the application awaits a handle, or makes a call. */
 export interface Starter {
   readonly isIdle: boolean
   readonly shared: Pick<SharedResource<HandleEvents>, 'closingCalls'>
@@ -169,9 +169,9 @@ export class SharedResource<Events extends HandleEvents> {
     options: Options | undefined,
     call: (options: Options | undefined) => Promise<Result>,
   ): Promise<Result> {
-    // A timer would outlive the rendering of a page on a server, and then reject with nobody there.
-    const defaultMs = this.client?.isIdle ? Infinity : DEFAULT_TIMEOUT_MS
-    const { timeoutMs = defaultMs, signal } = options ?? {}
+    this.client?.start()
+
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options ?? {}
     const endMs = nowMs() + timeoutMs
 
     return new Promise((resolve, reject) => {
@@ -553,7 +553,6 @@ export async function whenReady(
   options?: CallOptions,
 ): Promise<void> {
   const { resource } = getOpenHandle(handle, caller)
-  resource.client?.start()
   await resource.whenReady(caller, options, async () => {})
 }
 

@@ -98,7 +98,8 @@ export function parseEdgeUrl(what: string, edge: string): URL {
   // In a browser, the edge's URL may be relative to the page.
   const base = globalThis.location?.href
   if (edge === undefined || !URL.canParse(edge, base)) {
-    throw new TypeError(`${what}: the edge must be a URL, not ${JSON.stringify(edge)}`)
+    const hint = base ? '' : ' (only a page can use a relative one)'
+    throw new TypeError(`${what}: the edge must be a URL, not ${JSON.stringify(edge)}${hint}`)
   }
 
   const url = new URL(edge, base)

@@ -177,6 +177,9 @@ export class Channels<From extends Contact> {
     const send = (sameValue: unknown, laterOptions: AddressedOptions | undefined) =>
       this.#sendMessage({ ...message, value: sameValue }, laterOptions)
 
+    // An unreliable message does not wait for an idle client, but later ones should get through.
+    this.owner.shared.client?.start()
+
     const sending = isReliable
       ? this.#whenReady('send', value, options, send)
       : send(value, options)

@@ -51,7 +51,7 @@ interface EveryOwner {
   /** The application's calls wait until this is ready, before they ask the owner for anything. */
   readonly shared: Pick<
     SharedResource<HandleEvents>,
-    'isReady' | 'whenReady' | 'setFailure' | 'clearFailure'
+    'client' | 'isReady' | 'whenReady' | 'setFailure' | 'clearFailure'
   >
   /**
    * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the

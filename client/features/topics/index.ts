@@ -65,7 +65,6 @@ export function openTopic<Message = unknown>(
     get size() {
       return handle.instance?.size ?? 0
     },
-    // Like a room's `send`, and unlike `handle.call`, this leaves a client on a server idle.
     send: (message: Message, sendOptions?: TopicSendOptions) =>
       handle.guard('send', sendOptions, (guarded) => {
         const value = handle.preserve(message, 'message')

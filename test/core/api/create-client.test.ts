@@ -29,14 +29,33 @@ afterEach(() => {
 })
 
 describe('on a server', () => {
-  it('does nothing, even with a relative URL and a message', async () => {
+  it('does nothing, even with a relative URL and a listener', async () => {
     vi.useFakeTimers()
     const room = createClient({ edge: '/edge', ...login }).room('lobby')
-    void room.channel('chat').send('Hello')
+    room.channel('chat').on('message', () => {})
     await vi.advanceTimersByTimeAsync(0)
 
     expect([room.state, vi.getTimerCount(), logged]).toEqual(['loading', 0, []])
     expect(nobodyIsLoggedIn).not.toHaveBeenCalled()
+  })
+
+  it('starts when a message is sent', async () => {
+    const room = createClient({ edge, ...login }).room('lobby')
+    const sending = room.channel('chat').send('Hello')
+
+    await expect(sending).rejects.toMatchObject({ code: 'signed-out' })
+  })
+
+  it('starts for an unreliable message too', async () => {
+    const room = createClient({ edge, ...login }).room('lobby')
+    await room.channel('cursor').send(1, { reliable: false })
+
+    await expect.poll(() => room.error?.code).toBe('signed-out')
+  })
+
+  it('rejects a message if the URL is relative, and says why', async () => {
+    const chat = createClient({ edge: '/edge' }).room('lobby').channel('chat')
+    await expect(chat.send('Hello')).rejects.toThrow('only a page can use a relative one')
   })
 
   it('starts when a handle is awaited', async () => {
