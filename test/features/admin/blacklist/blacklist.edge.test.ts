@@ -325,6 +325,20 @@ describe('admin routes', () => {
       }
     }))
 
+  it('POST /network/blacklist bans in the network of its query, unless the body names another', () =>
+    administered(async () => {
+      const peer = newPeer()
+      const ban = { id: peerIdText(peer), reason: 'admin' }
+      const post = (body: object) => asAdmin('POST', '/network/blacklist?network=acme', body)
+
+      expect((await post({ ...ban, network: 'default' })).status).toBe(400)
+      expect((await post(ban)).status).toBe(201)
+
+      const socket = await RoomSocket.join('a room', peer, { network: 'acme' })
+      expect(await socket.closing()).toMatchObject(BLACKLISTED)
+      expect(await findListing(peer, 'default')).toBeUndefined()
+    }))
+
   it('POST /network/blacklist rejects malformed bodies', () =>
     administered(async () => {
       const id = peerIdText(newPeer())

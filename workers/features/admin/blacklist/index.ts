@@ -3,7 +3,6 @@
 // design.
 
 import { routePath } from 'hono/route'
-import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
@@ -214,6 +213,7 @@ export const blacklist: EdgeFeature = {
     'POST /network/blacklist': {
       ...admin,
       summary: 'Blacklist a peer',
+      query,
       body: s.json('The peer to ban, the reason, and when the ban ends', NewBan),
       bytesMax: BAN_BODY_BYTES_MAX,
       responses: { 201: s.json('The peer is banned', Ban) },
@@ -242,8 +242,12 @@ async function showBlacklist(c: EdgeContext): Promise<Response> {
 
 async function banPeer(c: EdgeContext): Promise<Response> {
   const body = getBody(c, NewBan)
-  const { network = DEFAULT_NETWORK, id, compatUser, ...fields } = body
+  const { network = c.get('network'), id, compatUser, ...fields } = body
   const details = { untilMs: null, ...fields }
+
+  if (network !== (c.req.query('network') ?? network)) {
+    return refuse(c, 400, 'malformed', 'the query and the body name different networks')
+  }
 
   const namesOnePeer = (id === undefined) !== (compatUser === undefined)
   if (!namesOnePeer) {
