@@ -4,11 +4,11 @@ groups:
   - name: waypost
     rules:
       - alert: WaypostObjectsUnhealthy
-        expr: max by (class) (waypost_dependency_health{health="unhealthy"}) == 1
+        expr: max by (part) (waypost_edge_health{status=~"unavailable|unknown"}) == 1
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.class }} fails or hangs for an isolate: see /health, and the platform's status"
+          summary: "The part {{ $labels.part }} has an outage, or its state is unknown: /health has the cause"
       - alert: WaypostFailing
         expr: >
           sum(rate(waypost_http_requests_total{status=~"5..",status!="501"}[5m]))
@@ -48,7 +48,7 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Messages of {{ $labels.network }} do not arrive: /network/health says why it thinks so"
+          summary: "The edge of {{ $labels.network }} has an outage or is out of quota: /health has the cause"
       - alert: WaypostLinksByRelay
         expr: >
           sum by (network) (max by (network, path) (waypost_network_links{path="relay"}))

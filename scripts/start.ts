@@ -145,7 +145,13 @@ async function checkHealth(): Promise<void> {
   }
 
   const isJson = response.headers.get('Content-Type')?.includes('json')
-  const error = isJson ? JSON.parse(text).error : undefined
+  const { status, error } = JSON.parse(isJson ? text : '{}')
+
+  // The verdict still remembers an outage for a moment after the edit that has ended it.
+  if (status === 'unavailable') {
+    return
+  }
+
   if (error?.code === 'misconfigured') {
     throw new Error(`${error.message} (in ${SETTINGS_FILES.join(' or ')})`)
   }

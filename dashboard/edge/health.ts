@@ -3,14 +3,14 @@
 import { findQuotaProblemInResponse } from '../../protocol/core/edge/budget/quota.ts'
 import { Store } from '../ui/store.ts'
 
-/**
- * `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a
- * budget or plan limit is exhausted.
- */
+/** `down` means that the edge does not respond. A status with a reason is the edge's own. */
 export type EdgeHealth =
-  | { readonly kind: 'up'; readonly roundTripMs: number; readonly warning?: string | undefined }
-  | { readonly kind: 'quota'; readonly reason: string }
-  | { readonly kind: 'checking' | 'degraded' | 'down' }
+  | { readonly kind: 'up'; readonly roundTripMs: number }
+  | { readonly kind: Problem; readonly reason: string }
+  | { readonly kind: 'checking' | 'down' }
+
+const PROBLEMS = ['quota', 'unavailable', 'overloaded', 'unknown'] as const
+type Problem = (typeof PROBLEMS)[number]
 
 /** A healthy edge is polled rarely, because each check may cost a Durable Object request. */
 const EVERY_MS = 60_000
@@ -51,7 +51,7 @@ async function poll(): Promise<void> {
   isPolling = false
   edgeHealth.set(health)
 
-  const mayRecoverSoon = health.kind === 'degraded' || health.kind === 'down'
+  const mayRecoverSoon = health.kind === 'overloaded' || health.kind === 'down'
   schedule(mayRecoverSoon ? EVERY_WHILE_NOT_UP_MS : EVERY_MS)
 }
 
@@ -68,17 +68,14 @@ async function readHealth(): Promise<EdgeHealth> {
       return { kind: 'quota', reason: quotaProblem }
     }
 
-    const { status, reason, warning } = JSON.parse(body) as Partial<Record<string, string>>
+    const { status, reason } = JSON.parse(body) as Partial<Record<string, string>>
     if (status === 'ok') {
-      return { kind: 'up', roundTripMs: performance.now() - startedAtMs, warning }
+      return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
     }
 
-    if (status === 'quota') {
-      return { kind: status, reason: String(reason) }
-    }
-
-    // Any other status is the edge's own report of a problem. Without one, something else answered.
-    return { kind: typeof status === 'string' ? 'degraded' : 'down' }
+    // Without one of these statuses, something else has answered.
+    const kind = PROBLEMS.find((problem) => problem === status)
+    return kind === undefined ? { kind: 'down' } : { kind, reason: String(reason) }
   } catch {
     return { kind: 'down' }
   }

@@ -46,8 +46,8 @@ export function StatusPanel({ health, everyMs }: StatusProps) {
   useLayoutEffect(() => {
     announce(`Network status: ${status}`)
 
-    // The header polls rarely, and would go on saying that the edge is up.
-    if (status === 'unavailable') {
+    // The header polls rarely, and would go on contradicting this panel.
+    if (status !== 'loading') {
       checkHealth()
     }
   }, [status])
@@ -90,7 +90,7 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
 }
 
 function describeEstimates({ quietReportMs, incomplete }: NetworkHealth): string {
-  const estimates = `Traffic, delivery, latency and decisions are estimates, because a quiet peer reports only every ${duration(quietReportMs)} and when it leaves.`
+  const estimates = `Traffic, delivery, latency and decisions are estimates, because a quiet peer reports only every ${duration(quietReportMs)} and when it leaves. So are the counts of peers, which can include some that have vanished.`
   const dropped = 'Some reports were dropped, because an address has used up its daily allowance.'
 
   return incomplete ? `${estimates} ${dropped}` : estimates

@@ -2,6 +2,7 @@
 // opened mounted, so that the playground's peers stay connected and appear on the Network page.
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
+import { describeVerdict } from '../../protocol/core/edge/verdict.ts'
 import { type EdgeHealth, edgeHealth } from '../edge/health.ts'
 import { type Access, fetchAccess, isClosed } from '../edge/request.ts'
 import { latency } from '../format.ts'
@@ -37,7 +38,7 @@ export function App() {
     <div>
       <Header current={current} visited={visited} />
       <main>
-        <QuotaNotice />
+        <EdgeNotice />
         {[...visited].map(([name, subpath]) =>
           name === 'try' && isEdgeClosed ? (
             <PlaygroundUnavailable key={name} isVisible={name === current} />
@@ -94,22 +95,25 @@ function presentPage(name: PageName): void {
   announce(title)
 }
 
-function QuotaNotice() {
-  const notice = describeQuota(useStore(edgeHealth))
+function EdgeNotice() {
+  const notice = describeProblem(useStore(edgeHealth))
 
   return (
-    <p id="quota-notice" role="status" hidden={!notice}>
-      {notice && `${notice}. See "Budgets" in docs/operations.md.`}
+    <p id="edge-notice" role="status" hidden={!notice}>
+      {notice && `${notice} See "Health" in docs/operations.md.`}
     </p>
   )
 }
 
-function describeQuota(health: EdgeHealth): string | undefined {
-  if (health.kind === 'quota') {
-    return `The edge is out of quota: ${health.reason}`
+function describeProblem(health: EdgeHealth): string | undefined {
+  if (!('reason' in health)) {
+    return undefined
   }
 
-  return health.kind === 'up' && health.warning ? `Warning: ${health.warning}` : undefined
+  const { kind, reason } = health
+  return kind === 'overloaded'
+    ? `The edge is overloaded: ${reason}.`
+    : describeVerdict({ status: kind, reason })
 }
 
 function PlaygroundUnavailable({ isVisible }: { isVisible: boolean }) {
@@ -184,8 +188,12 @@ function describeHealth(health: EdgeHealth): Label {
       return { tone: 'quiet', text: 'Checking…' }
     case 'up':
       return { tone: 'good', text: `Edge up · ${latency(health.roundTripMs)}` }
-    case 'degraded':
-      return { tone: 'warning', text: 'Edge degraded' }
+    case 'overloaded':
+      return { tone: 'warning', text: 'Edge overloaded' }
+    case 'unknown':
+      return { tone: 'warning', text: 'Health unknown' }
+    case 'unavailable':
+      return { tone: 'bad', text: 'Edge outage' }
     case 'quota':
       return { tone: 'bad', text: 'Quota exceeded' }
     case 'down':

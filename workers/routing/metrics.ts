@@ -5,6 +5,7 @@ import type { Next } from 'hono'
 import { routePath } from 'hono/route'
 import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { BreakerTable } from '../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_STATES,
@@ -23,7 +24,7 @@ import {
   type RequestMeter,
   type TraceSettings,
 } from '../core/metrics/request-meter.ts'
-import { isUpgrade, wasRefused } from '../core/refusal.ts'
+import { isUpgrade, Unavailable, wasRefused } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import type { Settings } from '../core/settings.ts'
 import { shedder } from '../rate-limit/load-shedding.ts'
@@ -34,6 +35,7 @@ import {
   registerObjectClass,
 } from './object-calls.ts'
 import { METHODS } from './request-filter.ts'
+import { isRehearsal } from './warm-up.ts'
 
 /** The route label for requests that match no route. */
 const NO_ROUTE = 'none'
@@ -83,7 +85,7 @@ export function meterRequests(features: readonly EdgeFeature[]) {
 
     const meter = createMeter(c.req.raw, settings, Date.now())
     c.set('meter', meter)
-    c.env = meterBindings(c.env, meter)
+    c.env = meterBindings(c.env, { request: c.req.raw, meter, isRehearsal: isRehearsal(c) })
 
     // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
     // request is still counted and releases its resources.
@@ -111,8 +113,13 @@ function recordResponse(
 
   countResponse(c, outcome)
 
-  if (failed) {
+  // A quota has an alert of its own, and the 503 of /health only reports other failures.
+  const quotaProblem = findQuotaProblem(c.error)
+  if (quotaProblem !== undefined) {
+    counters.callLog.recordRefusal({ problem: quotaProblem, atMs: endedAtMs })
+  } else if (failed && route !== '/health') {
     failedRoutes.set(c.req.raw, `${method} ${route}`)
+    counters.callLog.merge({ outcomes: meter.serviceFailures, refusals: [] })
   }
 
   if (failed || meter.trace !== undefined) {
@@ -174,8 +181,9 @@ function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean 
   }
 
   // We refuse a WebSocket by accepting and then closing it, so its status is 101 either way. The
-  // refusal is the edge's fault if a call to an object has failed.
-  const isSocketFailure = failure !== undefined && wasRefused(c.res)
+  // refusal is the edge's fault if a call to an object has failed, or was skipped by its breaker.
+  const hasCallFailed = failure !== undefined || c.error instanceof Unavailable
+  const isSocketFailure = hasCallFailed && wasRefused(c.res)
   return status >= 500 || isSocketFailure
 }
 

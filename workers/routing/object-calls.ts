@@ -1,9 +1,11 @@
 // Makes the Worker's calls to Durable Objects. Each request gets wrapped bindings, which handlers
 // use exactly as they would use the real ones. Every call on their stubs goes through the circuit
-// breakers, has a timeout, is counted, and becomes a span if the request is traced.
+// breakers, has a timeout, is counted, is evidence for the verdict on the edge, and becomes a span
+// if the request is traced.
 
 import type { EdgeObject } from '../../durable-objects/core/edge-object.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import {
   type BreakerPermit,
@@ -14,7 +16,19 @@ import {
   CALL_TIMEOUT_MS,
   CLASS_CALLS_MIN,
 } from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import {
+  findBlamedService,
+  labelServiceObject,
+  parseServiceObjectName,
+} from '../../protocol/core/edge/service-object.ts'
 import { TRACE_HEADER } from '../../protocol/core/edge/trace.ts'
+import {
+  type FailureCause,
+  findFailureCause,
+  type Outcome,
+  type Part,
+} from '../../protocol/core/edge/verdict.ts'
+import { getAddressOrPrefix, splitSubnet } from '../core/client-address.ts'
 import type { Env, Namespace, Stub } from '../core/feature.ts'
 import {
   countCall,
@@ -23,11 +37,21 @@ import {
   resetCounters,
   startCallSeries,
 } from '../core/metrics/counters.ts'
+import { logFailure } from '../core/metrics/log.ts'
 import type { RequestMeter, TracedCall } from '../core/metrics/request-meter.ts'
-import { Unavailable } from '../core/refusal.ts'
+import { isUpgrade, Unavailable } from '../core/refusal.ts'
 
-const METER = Symbol('meter')
-type MeteredEnv = Env & { readonly [METER]: RequestMeter }
+/** The request on whose behalf calls are made. */
+interface Caller {
+  readonly request: Request
+  readonly meter: RequestMeter
+  /** True for the fake join at startup (warm-up.ts), when no timer may be set. */
+  readonly isRehearsal: boolean
+}
+
+const SERVICE_CLASS = 'ServiceObject'
+const CALLER = Symbol('caller')
+type MeteredEnv = Env & { readonly [CALLER]: Caller }
 type Bindings = Readonly<Record<string, Namespace<object>>>
 type ClassNames = Readonly<Record<string, string>>
 
@@ -35,17 +59,17 @@ type ClassNames = Readonly<Record<string, string>>
  * Returns a function that wraps the environment for one request. To keep that cheap, the result is
  * the first link of a prototype chain:
  *
- *   the request's meter  →  getters for the bindings, shared by all requests  →  the real `env`
+ *   the caller  →  getters for the bindings, shared by all requests  →  the real `env`
  */
 export function createBindingMeter(classNameByBinding: ClassNames) {
   const gettersByEnv = new WeakMap<Env, object>()
 
-  return (env: Env, meter: RequestMeter): Env => {
+  return (env: Env, caller: Caller): Env => {
     const getters = gettersByEnv.get(env) ?? defineGetters(env, classNameByBinding)
     gettersByEnv.set(env, getters)
 
     const meteredEnv = Object.create(getters)
-    meteredEnv[METER] = meter
+    meteredEnv[CALLER] = caller
     return meteredEnv
   }
 }
@@ -58,7 +82,7 @@ function defineGetters(env: Env, classNameByBinding: ClassNames): object {
   for (const [binding, objectClass] of Object.entries(classNameByBinding)) {
     Object.defineProperty(getters, binding, {
       get(this: MeteredEnv) {
-        return meterNamespace(bindings[binding] as Namespace<object>, objectClass, this[METER])
+        return meterNamespace(bindings[binding] as Namespace<object>, objectClass, this[CALLER])
       },
     })
   }
@@ -69,7 +93,7 @@ function defineGetters(env: Env, classNameByBinding: ClassNames): object {
 function meterNamespace(
   namespace: Namespace<object>,
   objectClass: string,
-  meter: RequestMeter,
+  caller: Caller,
 ): Namespace<object> {
   return {
     getByName: (name, options) =>
@@ -81,7 +105,7 @@ function meterNamespace(
           }
 
           return (...args: readonly unknown[]) =>
-            meteredCall({ objectClass, name, method, meter }, stub, args)
+            meteredCall({ objectClass, name, method, ...caller }, stub, args)
         },
       }),
   }
@@ -89,12 +113,11 @@ function meterNamespace(
 
 // ---- one call -----------------------------------------------------------------------------------
 
-interface CallTarget {
+interface CallTarget extends Caller {
   readonly objectClass: string
   /** The name of the object. */
   readonly name: string
   readonly method: string
-  readonly meter: RequestMeter
 }
 
 /** A call that has begun. */
@@ -136,33 +159,36 @@ async function meteredCall(
   const call = { target, beganAtMs, permit, span }
 
   try {
-    const { answer, timing } = await invoke(stub, method, args, span)
+    const { answer, timing } = await invoke(call, stub, args)
     recordCall(call, 'succeeded', timing)
+    recordEvidence(target, admitsStorageFailure(answer) ? 'storage' : undefined)
     return answer
   } catch (error) {
     recordCall(call, classifyFailure(error))
+    recordError(target, error)
     meter.recordFailure({ activity: `${objectClass}.${method}`, error })
     throw error
   }
 }
 
 async function invoke(
+  { target, span }: Call,
   stub: object,
-  method: string,
   args: readonly unknown[],
-  span: TracedCall | undefined,
 ): Promise<Reply> {
+  const { method, isRehearsal } = target
   const callDirectly = () => (stub as Record<string, Method>)[method]?.(...args)
 
-  // Calls with a request, such as `fetch`, only open sockets. We set no timeout for them, because
-  // clients have their own timeout, and a timer would add 10% to the cost of a join.
   const [firstArgument] = args
   if (firstArgument instanceof Request) {
     if (span !== undefined) {
       firstArgument.headers.set(TRACE_HEADER, span.traceparent)
     }
 
-    return { answer: await callDirectly() }
+    // Any request but an upgrade is for one of the application's parties, which may take its time.
+    const response = callDirectly() as Promise<Response>
+    const hasTimeout = isUpgrade(firstArgument) && !isRehearsal
+    return { answer: await (hasTimeout ? withUpgradeTimeout(response) : response) }
   }
 
   if (span === undefined) {
@@ -179,18 +205,18 @@ async function invoke(
  * Returns the permit with which the call's outcome is reported to the circuit breakers. Throws
  * `Unavailable` if the breaker of the object or of its class is open.
  */
-function acquirePermit(
-  { objectClass, name, method }: CallTarget,
-  nowMs: number,
-): BreakerPermit | undefined {
+function acquirePermit(target: CallTarget, nowMs: number): BreakerPermit | undefined {
+  const { objectClass, name, method } = target
+
   // Health probes bypass the breakers, because failing objects are exactly what they need to reach.
   if (method === 'probe') {
     return undefined
   }
 
-  const verdict = getBreakers(objectClass).tryCall(name, nowMs)
+  const verdict = getBreakers(chooseTable(target)).tryCall(name, nowMs)
   if (!verdict.pass) {
     countCall(objectClass, `open-${verdict.by}`)
+    recordEvidence(target, 'skipped')
     throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
   }
 
@@ -209,9 +235,11 @@ function classifyFailure(error: unknown): ObjectCallOutcome {
     return 'refused'
   }
 
-  // These errors mean that the object is healthy but rejected the arguments or the settings.
-  const isRejection = error instanceof RangeError || error instanceof TypeError
-  return isRejection ? 'refused' : 'failed'
+  // The object itself works if it has rejected the arguments or the settings, or has only passed on
+  // the error of a service, such as the ledger of this one caller.
+  const isWorking =
+    findFailureCause(error) === 'rejection' || findBlamedService(error) !== undefined
+  return isWorking ? 'refused' : 'failed'
 }
 
 /** Reports a finished call to the circuit breaker, the counters and the request's trace. */
@@ -222,7 +250,13 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
   const failed = outcome === 'failed' || outcome === 'timeout'
 
   if (permit !== undefined) {
-    getBreakers(objectClass).record(permit, failed ? 'failed' : 'succeeded', endedAtMs)
+    // A refusal says nothing about the object, not even by its duration, which may be a service's.
+    const resultUnlessFailed = outcome === 'refused' ? 'inconclusive' : 'succeeded'
+    getBreakers(chooseTable(target)).record(
+      permit,
+      failed ? 'failed' : resultUnlessFailed,
+      endedAtMs,
+    )
   }
 
   countCall(objectClass, outcome)
@@ -255,9 +289,90 @@ function withCallTimeout<Answer>(pending: Answer | Promise<Answer>): Promise<Ans
   })
 }
 
+async function withUpgradeTimeout(pending: Promise<Response>): Promise<Response> {
+  try {
+    return await withCallTimeout(pending)
+  } catch (error) {
+    if (error instanceof Unavailable) {
+      pending.then(closeLateSocket).catch(logFailure('an upgrade that had timed out'))
+    }
+
+    throw error
+  }
+}
+
+/** Its client has been refused, so the object must not keep it as a member. */
+function closeLateSocket({ webSocket }: Response): void {
+  webSocket?.accept()
+  webSocket?.close()
+}
+
+// ---- evidence for the verdict -------------------------------------------------------------------
+
+const PARTS_BY_CLASS: Readonly<Record<string, Part>> = {
+  SignalingRoom: 'rooms',
+  RelayMailbox: 'mail',
+  DhtShard: 'dht',
+  DocumentLog: 'documents',
+}
+
+/** These bits of an address's hash tell a few callers apart, but identify nobody. */
+const CALLER_MASK = 0xfff
+
+/** Mailboxes and shards catch the errors of their storage, and answer with this refusal. */
+function admitsStorageFailure(answer: unknown): boolean {
+  const answers = Array.isArray(answer) ? answer : [answer]
+  return answers.some((each) => each?.reason === 'internal')
+}
+
+/** A quota is no failure of the object. It is recorded if the request is refused for it. */
+function recordError(target: CallTarget, error: unknown): void {
+  if (findQuotaProblem(error) === undefined) {
+    const cause = error instanceof Unavailable ? 'timeout' : findFailureCause(error)
+    recordEvidence(target, cause, findBlamedService(error))
+  }
+}
+
+/** Without a cause, the call has succeeded. */
+function recordEvidence(target: CallTarget, cause?: FailureCause, blamedService?: string): void {
+  const { method, request, meter } = target
+  const subject = findSubject(target, blamedService)
+  if (subject === undefined || method === 'probe' || target.isRehearsal) {
+    return
+  }
+
+  const outcome = { ...subject, method, atMs: Date.now() }
+  if (cause === undefined) {
+    return counters.callLog.record(outcome)
+  }
+
+  const caller = hash(splitSubnet(getAddressOrPrefix(request) ?? '').range) & CALLER_MASK
+  const failed = { ...outcome, failure: { cause, caller, sinceMs: outcome.atMs } }
+  if (subject.part === 'services') {
+    meter.serviceFailures.push(failed)
+  } else {
+    counters.callLog.record(failed)
+  }
+}
+
+/** Returns the object that an outcome is about, unless the verdict does not cover its class. */
+function findSubject(
+  { objectClass, name }: CallTarget,
+  blamedService: string | undefined,
+): Pick<Outcome, 'part' | 'service' | 'object'> | undefined {
+  if (blamedService !== undefined || objectClass === SERVICE_CLASS) {
+    const object = blamedService ?? labelServiceObject(name)
+    return { part: 'services', service: parseServiceObjectName(object).service, object }
+  }
+
+  const part = PARTS_BY_CLASS[objectClass]
+  return part && { part, object: name }
+}
+
 // ---- circuit breakers ---------------------------------------------------------------------------
 
-// This isolate has one table of breakers for each class of objects.
+// This isolate has one table of breakers for each class of objects. Services share a class but
+// fail separately, so each has a table of its own, such as `ServiceObject#blacklist`.
 
 /** We judge the speed of all classes together by as many calls as a breaker needs for one. */
 const SLOW_CALLS_MIN = CLASS_CALLS_MIN
@@ -266,16 +381,20 @@ const SLOW_SHARE = 0.5
 const breakers = new Map<string, BreakerTable>()
 
 /** Gives a class of Durable Objects its circuit breakers, and makes it appear in the metrics. */
-export function registerObjectClass(objectClass: string): BreakerTable {
-  const table = breakers.get(objectClass) ?? new BreakerTable(Math.random)
-  breakers.set(objectClass, table)
+export function registerObjectClass(objectClass: string): void {
+  getBreakers(objectClass)
   startCallSeries(objectClass)
-
-  return table
 }
 
-export function getBreakers(objectClass: string): BreakerTable {
-  return breakers.get(objectClass) ?? registerObjectClass(objectClass)
+function chooseTable({ objectClass, name }: CallTarget): string {
+  const isService = objectClass === SERVICE_CLASS
+  return isService ? `${objectClass}#${parseServiceObjectName(name).service}` : objectClass
+}
+
+export function getBreakers(tableName: string): BreakerTable {
+  const table = breakers.get(tableName) ?? new BreakerTable(Math.random)
+  breakers.set(tableName, table)
+  return table
 }
 
 export const objectClasses = () => [...breakers.keys()]
@@ -295,7 +414,7 @@ export function areObjectsSlow(nowMs: number): boolean {
 
 /** Called after the rehearsal at startup, so that its fake request leaves no trace. */
 export function resetCountersAndBreakers(): void {
-  const classes = objectClasses()
+  const classes = objectClasses().filter((name) => !name.includes('#'))
   resetCounters()
   breakers.clear()
 

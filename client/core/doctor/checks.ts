@@ -10,6 +10,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import type { BootstrapResponse } from '../../../protocol/core/edge/bootstrap.ts'
+import type { Verdict } from '../../../protocol/core/edge/verdict.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
@@ -79,7 +80,7 @@ const MEASURABLE_BITS_MIN = 10
 export interface Health {
   readonly status?: string
   readonly reason?: string
-  readonly warning?: string
+  readonly parts?: Verdict['parts']
 }
 
 async function checkEdge(examination: Examination): Promise<Finding> {
@@ -118,7 +119,7 @@ async function checkHealth({ platform }: Examination): Promise<Finding> {
     return bad(reply.failure.what, reply.failure.advice)
   }
 
-  const { status, reason, warning } = reply.body
+  const { status, reason, parts } = reply.body
   if (status === 'quota') {
     const { what, advice } = outOfQuota(reason)
     return bad(what, advice)
@@ -130,13 +131,14 @@ async function checkHealth({ platform }: Examination): Promise<Finding> {
 
   if (status !== 'ok') {
     return bad(
-      `The edge is ${status}: ${reason}.`,
-      'Its operator should read its log, and see cloudflarestatus.com.',
+      `The edge’s status is "${status}": ${reason}.`,
+      'Its operator should read its log, and see cloudflarestatus.com. After a repair, the status takes up to two minutes to recover.',
     )
   }
 
-  if (warning !== undefined) {
-    return warn(`Budgets are reduced: ${warning}.`)
+  const degraded = Object.values(parts ?? {}).filter((part) => part.status === 'degraded')
+  if (degraded.length > 0) {
+    return warn(degraded.map((part) => `Some ${part.reason}.`).join(' '))
   }
 
   return ok('The edge’s objects answer, and it has quota left.')

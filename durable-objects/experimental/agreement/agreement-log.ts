@@ -35,6 +35,7 @@ import type { SignedProposal } from '../../../protocol/experimental/agreement/ty
 import { Alarm } from '../../core/alarm.ts'
 import type { Refusal } from '../../core/feature.ts'
 import { logFailure } from '../../core/log-failure.ts'
+import { reportQuotaRefusal } from '../../core/report-failure.ts'
 import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
 import { SocketObject } from '../../core/sockets/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets/sockets.ts'
@@ -164,6 +165,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         throw error
       }
 
+      reportQuotaRefusal(this.env, error)
       this.sockets.close(socket, 'quota')
     })
   }

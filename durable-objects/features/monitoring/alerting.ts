@@ -7,10 +7,12 @@ import { FULL_BUCKET, overdraw, type Rate, take } from '../../../protocol/core/b
 import { HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import { type Metrics, sumMetrics } from '../../../protocol/core/edge/metrics.ts'
 import {
+  ALERT_HOLD_MS,
   type Alert,
   Alerts,
   type Notice,
   type RaisedAlert,
+  WEBHOOK_TIMEOUT_MS,
 } from '../../../protocol/features/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../../protocol/features/monitoring/goals.ts'
 import type { AlertsView } from '../../../protocol/features/monitoring/view.ts'
@@ -22,10 +24,6 @@ import type { StateRow } from './state-row.ts'
 
 /** Evaluation window for alerts. Availability is evaluated over an hour. */
 const ALERT_WINDOW_MS = 5 * MINUTE_MS
-/** An alert ends this long after its threshold was last exceeded. */
-const ALERT_HOLD_MS = 2 * MINUTE_MS
-/** Timeout for the webhook's response. */
-const WEBHOOK_TIMEOUT_MS = 5_000
 
 /**
  * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger

@@ -23,6 +23,7 @@ import {
   sumMetrics,
 } from '../../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../../protocol/core/edge/report-period.ts'
+import { type Evidence, NO_EVIDENCE, type Verdict } from '../../../protocol/core/edge/verdict.ts'
 import type { RaisedAlert } from '../../../protocol/features/monitoring/alerts.ts'
 import {
   type Attempt,
@@ -62,6 +63,7 @@ import { migrations } from './migrations/index.ts'
 import { attempts } from './schema.ts'
 import { SourceTable, sumCacheLifetimeMs } from './source-table.ts'
 import { Allowances, StateRow } from './state-row.ts'
+import { StoredVerdict } from './stored-verdict.ts'
 
 /** Minimum interval between two checks of the alert thresholds. */
 const ALERT_CHECK_MS = 5_000
@@ -89,6 +91,7 @@ export class MetricsService implements SourceService, MetricsApi {
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
+  readonly #verdict: StoredVerdict
   #alertsCheckedAtMs = 0
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -103,6 +106,7 @@ export class MetricsService implements SourceService, MetricsApi {
     this.#sources = new SourceTable(tables, stateRow)
     this.#history = new HistoryTable(tables)
     this.#alerting = new Alerting(ctx, stateRow, this.#history, env.ALERT_URL)
+    this.#verdict = new StoredVerdict(ctx.storage.kv, this.#alerting)
   }
 
   // ---- reports ----------------------------------------------------------------------------------
@@ -144,8 +148,14 @@ export class MetricsService implements SourceService, MetricsApi {
    * Stores an isolate's counts, and clients' attempts to connect directly. Returns the combinations
    * of internet providers and NAT types for which such attempts rarely work.
    */
-  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer: Payer): PairKey[] {
+  reportIsolate(
+    counts: Metrics,
+    attempts: readonly Attempt[],
+    payer: Payer,
+    evidence = NO_EVIDENCE,
+  ): PairKey[] {
     const nowMs = Date.now()
+    this.#verdict.add(evidence, nowMs)
 
     // The counts cover all of the isolate's clients, so one of them must not hide their errors.
     const payers = readMetric(counts, 'errors') > 0 ? [payer, UNATTRIBUTED_PAYER] : [payer]
@@ -199,6 +209,12 @@ export class MetricsService implements SourceService, MetricsApi {
   }
 
   // ---- queries ----------------------------------------------------------------------------------
+
+  judge(evidence: Evidence): Verdict {
+    const verdict = this.#verdict.add(evidence, Date.now())
+    this.#verdict.checkStorage(Date.now())
+    return verdict
+  }
 
   status(network: string) {
     const nowMs = Date.now()

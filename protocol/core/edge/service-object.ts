@@ -2,6 +2,9 @@
 // All services share the class `ServiceObject`, because an account may have only 100 Durable Object
 // classes. Each object of that class hosts one service, which is determined by the object's name.
 
+import { hash } from '../base/rendezvous-hash.ts'
+import { findQuotaProblem } from './budget/quota.ts'
+
 export interface ServiceStub {
   run(method: string, args: readonly unknown[]): Promise<unknown>
 }
@@ -39,9 +42,40 @@ export function serviceClient<Service>(
       }
 
       return (...args: readonly unknown[]) =>
-        env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
+        env.SERVICE_OBJECTS.getByName(objectName)
+          .run(method, args)
+          .catch((error: unknown) => {
+            throw blameService(error, objectName)
+          })
     },
   })
+}
+
+/** Only its message survives when an error is thrown across a call, so the mark is part of that. */
+const BLAME = / \(in the service object (\w+#[\w-]+)\)$/
+
+/**
+ * Marks an unexpected error as a service's. If it surfaces through a mailbox or a document, that
+ * object then does not count as broken. The name is hashed, because it may contain a user's id.
+ */
+export function blameService(error: unknown, objectName: string): unknown {
+  const isUnexpected =
+    error instanceof Error && error.name === 'Error' && findQuotaProblem(error) === undefined
+  if (isUnexpected && findBlamedService(error) === undefined) {
+    error.message += ` (in the service object ${labelServiceObject(objectName)})`
+  }
+
+  return error
+}
+
+/** Returns the label of the service object that has caused this error, if one has. */
+export function findBlamedService(error: unknown): string | undefined {
+  return error instanceof Error ? BLAME.exec(error.message)?.[1] : undefined
+}
+
+export function labelServiceObject(objectName: string): string {
+  const { service, name } = parseServiceObjectName(objectName)
+  return serviceObjectName(service, hash(name).toString(36))
 }
 
 export function serviceObjectName(service: string, name: string): string {

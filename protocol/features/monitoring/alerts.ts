@@ -1,10 +1,20 @@
 // Tracks the lifecycle of alerts. An alert stays active for as long as it keeps being raised. The
 // webhook is notified when an alert starts, once an hour while it lasts, and when it ends.
 
-import { HOUR_MS } from '../../core/base/units.ts'
+import { HOUR_MS, MINUTE_MS } from '../../core/base/units.ts'
+import {
+  describeVerdict,
+  type Evidence,
+  isAllowance,
+  type Verdict,
+} from '../../core/edge/verdict.ts'
 
 /** The webhook is reminded of an active alert at this interval. */
-const ALERT_REPEAT_MS = HOUR_MS
+export const ALERT_REPEAT_MS = HOUR_MS
+/** An alert ends this long after its cause was last seen. */
+export const ALERT_HOLD_MS = 2 * MINUTE_MS
+/** Timeout for the webhook's response. */
+export const WEBHOOK_TIMEOUT_MS = 5_000
 /** A failed webhook notification is retried at this interval. */
 const ALERT_RETRY_MS = 20_000
 /** We stop retrying this long after the alert has ended. */
@@ -128,7 +138,7 @@ function dueAtMs({ sinceMs, untilMs, notifiedAtMs, triedAtMs }: Alert, nowMs: nu
   return notifiedAtMs === undefined ? sinceMs : Math.min(untilMs, notifiedAtMs + ALERT_REPEAT_MS)
 }
 
-function createNotice(
+export function createNotice(
   { name, text, sinceMs, untilMs, notifiedAtMs }: Alert,
   nowMs: number,
 ): Notice {
@@ -136,4 +146,35 @@ function createNotice(
   const state = nowMs >= untilMs ? 'ended' : activeState
   const details = state === 'ended' ? `Its last message was: ${text}` : text
   return { text: `Waypost alert "${name}" ${state}. ${details}`, alert: name, state, sinceMs }
+}
+
+// ---- the alerts of the verdict on the edge ------------------------------------------------------
+
+/** A refused client may wait for two minutes before it tries again, and the alert must outlast that. */
+const QUOTA_HOLD_MS = 10 * MINUTE_MS
+
+export function listVerdictAlerts({ parts }: Verdict, { refusals }: Evidence): RaisedAlert[] {
+  const alerts: RaisedAlert[] = refusals.map(({ problem }) => createQuotaAlert(problem))
+
+  for (const [subject, part] of Object.entries(parts)) {
+    if (part.status === 'unavailable') {
+      const text = `${describeVerdict({ ...part, status: part.status })} The edge's log has the errors.`
+      alerts.push({ name: 'outage', subject, text, forMs: ALERT_HOLD_MS })
+    }
+  }
+
+  return alerts
+}
+
+export function createQuotaAlert(problem: string): Required<RaisedAlert> {
+  if (isAllowance(problem)) {
+    const text = `A write was refused: ${problem}. Other users are not affected. If ordinary use of your app needs more, raise ALLOWANCE_SCALE.`
+    return { name: 'quota', subject: 'allowance', text, forMs: QUOTA_HOLD_MS }
+  }
+
+  const advice = problem.includes('Cloudflare')
+    ? "Change the plan or the spending limit in Cloudflare's dashboard, under Billing."
+    : 'Free some space on its server.'
+  const text = `${describeVerdict({ status: 'quota', reason: problem })} This affects all users. ${advice}`
+  return { name: 'quota', subject: 'edge', text, forMs: QUOTA_HOLD_MS }
 }

@@ -5,14 +5,9 @@ import { PRIORITIES, type Priority } from '../../core/base/containers/priority-q
 import { HOUR_MS, MINUTE_MS } from '../../core/base/units.ts'
 import { VERSION } from '../../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../../core/edge/metrics.ts'
+import { describeVerdict, type Verdict } from '../../core/edge/verdict.ts'
 import { MAIL_REFUSALS } from '../../mail/put-request.ts'
-import {
-  DEGRADED,
-  HEALTHY,
-  type QueueDepth,
-  SUCCESS_MESSAGES_MIN,
-  totalDepth,
-} from './condition.ts'
+import { HEALTHY, type QueueDepth, SUCCESS_MESSAGES_MIN, totalDepth } from './condition.ts'
 import { periodInWholeMinutesMs, quietReportMs, roomLifetimeMs } from './limits.ts'
 import {
   countMembers,
@@ -32,11 +27,19 @@ import { distinctPeers } from './topology.ts'
  */
 const WINDOW_PERIODS = 5
 const REFUSALS_SHOWN = 12
-/** These depend on counts and measurements that quiet sources report late. */
+/**
+ * These depend on counts and measurements that quiet sources report late, or can include peers that
+ * have vanished from a room which has not woken since.
+ */
 const ESTIMATED_FIELDS = [
+  'peers',
+  'peerStatus',
+  'rooms',
+  'meshes',
+  'regions',
+  'links',
+  'backlog',
   'traffic',
-  'links.medianRttMs',
-  'links.p95RttMs',
   'consensus',
   'dht.gets',
   'dht.found',
@@ -108,7 +111,7 @@ export interface HistoryPoint extends TrafficSummary, LinkSummary {
   readonly rooms: number
 }
 
-export interface NetworkHealth extends Verdict {
+export interface NetworkHealth extends Rating {
   readonly atMs: number
   /** True if some rooms are too large to list all of their members. */
   readonly partial: boolean
@@ -170,7 +173,6 @@ export function computeHealth(
     delivered: readMetric(counts, 'delivered'),
     failed: readMetric(counts, 'undelivered'),
   }
-  const hasReports = rooms > 0 || recent.some(({ gauges }) => gauges !== null)
 
   return {
     atMs: nowMs,
@@ -179,7 +181,12 @@ export function computeHealth(
       droppedAtMs !== undefined && nowMs - droppedAtMs < roomLifetimeMs(everyMs) + everyMs,
     estimated: ESTIMATED_FIELDS,
     quietReportMs: quietReportMs(everyMs),
-    ...evaluateHealth({ expectsReports: everyMs > 0, hasReports, ...deliveries, ...links }),
+    ...evaluateHealth({
+      expectsReports: everyMs > 0,
+      hasPeers: peers > 0,
+      ...deliveries,
+      ...links,
+    }),
     version: VERSION,
     peers,
     peerStatus,
@@ -335,7 +342,8 @@ function minutesInWindow(minutes: readonly Minute[], endMs: number, windowMs: nu
 
 // ---- the status ---------------------------------------------------------------------------------
 
-// A network is rated as healthy, degraded or unhealthy, from its delivery rate and its latency.
+// A network is healthy or degraded, by the delivery rate and the latency that its peers report.
+// Peers can lie, so only the verdict on the edge can make it unhealthy.
 
 export const HEALTH_STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type HealthStatus = (typeof HEALTH_STATUSES)[number]
@@ -353,26 +361,25 @@ interface Deliveries {
 export interface Evidence extends Deliveries {
   /** False if the operator has turned off the reports of rooms. */
   readonly expectsReports: boolean
-  readonly hasReports: boolean
+  readonly hasPeers: boolean
   readonly medianRttMs: number | null
   readonly p95RttMs: number | null
 }
 
-interface Verdict {
+interface Rating {
   readonly status: HealthStatus
   /** The reasons for the status, as sentences. */
   readonly reasons: string[]
 }
 
-export function evaluateHealth(evidence: Evidence): Verdict {
-  const { expectsReports, hasReports, medianRttMs, p95RttMs } = evidence
+export function evaluateHealth(evidence: Evidence): Rating {
+  const { expectsReports, hasPeers, medianRttMs, p95RttMs } = evidence
   if (!expectsReports) {
     return { status: 'unknown', reasons: ['Rooms do not report, because REPORT_EVERY_MS is 0.'] }
   }
 
-  // This runs in a Durable Object that has just read its storage, so the edge itself works.
-  if (!hasReports) {
-    return { status: 'healthy', reasons: ['The edge is up, and no room has reported recently.'] }
+  if (!hasPeers) {
+    return { status: 'healthy', reasons: ['No peer is in a room.'] }
   }
 
   const success = successRate(evidence) ?? 1
@@ -381,12 +388,28 @@ export function evaluateHealth(evidence: Evidence): Verdict {
   const isSlow = isMedianSlow || isTailSlow
   const reasons = [describeDelivery(evidence), describeLatency(evidence, isSlow)]
 
-  if (success < DEGRADED.success) {
-    return { status: 'unhealthy', reasons }
-  }
-
   const isDegraded = isSlow || success < HEALTHY.success
   return { status: isDegraded ? 'degraded' : 'healthy', reasons }
+}
+
+/** Adds the verdict on the edge, which overrules what a network's peers have reported. */
+export function applyVerdict<Health extends Rating>(
+  health: Health,
+  verdict: Verdict,
+): Health & Pick<Verdict, 'parts'> {
+  const { parts } = verdict
+  if (verdict.status !== 'ok') {
+    const status = verdict.status === 'unknown' ? 'unknown' : 'unhealthy'
+    return { ...health, parts, status, reasons: [describeVerdict(verdict)] }
+  }
+
+  const degraded = Object.values(parts).filter(({ status }) => status === 'degraded')
+  const notes = degraded.map(({ reason }) => `Some ${reason}.`)
+  return { ...health, parts, reasons: [...health.reasons, ...notes] }
+}
+
+export function rateWithoutReports(verdict: Verdict) {
+  return applyVerdict<Rating>({ status: 'unknown', reasons: [] }, verdict)
 }
 
 function describeDelivery(evidence: Evidence): string {

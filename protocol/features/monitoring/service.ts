@@ -4,6 +4,7 @@
 import type { Payer } from '../../core/edge/budget/payer.ts'
 import { METRICS_SERVICE, type Metrics } from '../../core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
+import type { Evidence, VerdictService } from '../../core/edge/verdict.ts'
 import type { RaisedAlert } from './alerts.ts'
 import type { Attempt, PairKey } from './attempts.ts'
 import type { NetworkHealth, QueueStats } from './health.ts'
@@ -16,7 +17,7 @@ export interface NetworkStatus {
   readonly queues: QueueStats
 }
 
-export interface MetricsApi {
+export interface MetricsApi extends VerdictService {
   /**
    * Stores what an isolate of the Worker has collected since its last report: counts of requests,
    * and whether clients' attempts to connect directly have worked. The writes are charged to the
@@ -25,7 +26,12 @@ export interface MetricsApi {
    * To save the isolate a second call, the answer lists the combinations of internet providers and
    * NAT types between which direct connections rarely work.
    */
-  reportIsolate(counts: Metrics, directAttempts: readonly Attempt[], payer: Payer): PairKey[]
+  reportIsolate(
+    counts: Metrics,
+    directAttempts: readonly Attempt[],
+    payer: Payer,
+    evidence?: Evidence,
+  ): PairKey[]
   raiseAlert(alert: RaisedAlert): void
   status(network: string): NetworkStatus
   /** A peer counts once for each room that it is in. */

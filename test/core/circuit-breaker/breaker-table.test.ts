@@ -80,41 +80,55 @@ describe('the breaker table', () => {
 
     expect(table.tryCall('bad', START)).toEqual({ pass: false, by: 'object', retryAfterMs: 750 })
 
-    for (let i = 0; i < 15; i++) {
+    for (let i = 0; i < 19; i++) {
       fails(`object ${i}`)
     }
 
     expect(table.tryCall('good', START)).toEqual({ pass: false, by: 'class', retryAfterMs: 750 })
   })
 
-  it('opens the class breaker when several objects fail while their own breakers are still closed', () => {
-    const one = scene()
-    for (let i = 0; i < 20; i++) {
-      one.call(`object ${i % 5}`, 'failed')
-    }
+  it.each([10, 300])(
+    'refuses no call to a healthy object while %i others keep failing',
+    (count) => {
+      const one = scene()
+      for (let second = 0; second < 120; second++) {
+        expect(one.call(`good ${second}`)).toBe(true)
 
-    expect(one.refusedBy('another')).toBe('class')
-  })
+        for (let i = 0; i < count; i++) {
+          one.call(`bad ${i}`, 'failed')
+        }
 
-  it('closes the breakers of an object and its class after two successful calls in a row', () => {
+        one.nowMs += 1_000
+      }
+
+      expect(one.table.countFailingObjects().open).toBe(count)
+    },
+  )
+
+  it('opens the breaker of an object whose only user waits for each timeout', () => {
     const one = scene()
     for (let i = 0; i < 5; i++) {
-      one.call('bad', 'failed')
+      const call = one.begins('hanging') as BreakerPermit
+      one.nowMs += 10_000
+      one.table.record(call, 'failed', one.nowMs)
     }
 
-    for (let i = 0; i < 15; i++) {
+    expect(one.refusedBy('hanging')).toBe('object')
+  })
+
+  it('closes the breaker of a class again if all of its objects in use had failed', () => {
+    const one = scene()
+    for (let i = 0; i < 20; i++) {
       one.call(`object ${i}`, 'failed')
     }
 
+    expect(one.refusedBy('object 0')).toBe('class')
     one.nowMs += 1_000
-    one.call('bad')
-    expect(one.table.countFailingObjects()['half-open']).toBe(1)
-    one.call('bad')
-    expect([one.table.classBreaker.state, one.table.countFailingObjects()['half-open']]).toEqual([
-      'closed',
-      0,
-    ])
-    expect(one.table.classBreaker.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
+
+    // A broken object that retries first must not keep the class's breaker open.
+    one.call('object 0', 'failed')
+    expect([1, 2, 3].map(() => one.call('object 1'))).toEqual([true, true, true])
+    expect(one.table.classBreaker.state).toBe('closed')
   })
 
   it('ignores a call that its caller abandoned', () => {

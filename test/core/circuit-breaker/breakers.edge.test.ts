@@ -4,6 +4,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { EVIDENCE_LIFETIME_MS } from '../../../protocol/core/edge/verdict.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
@@ -48,5 +49,22 @@ describe('the circuit breaker of an object class', () => {
 
     clock.advance(retryAfterMs)
     await (await RoomSocket.join('again')).welcomed()
+  })
+
+  it('times out the join of a room that hangs, which does not make the edge unhealthy', async () => {
+    freezeClock(Date.now() + 2 * EVIDENCE_LIFETIME_MS)
+    using _hanging = vi
+      .spyOn(SignalingRoom.prototype, 'fetch')
+      .mockImplementation(() => new Promise(() => {}))
+
+    expect((await joinRefusal('hanging')).code).toBe('edge-busy')
+    const labels = { class: 'SignalingRoom', outcome: 'timeout' }
+    expect((await Metrics.read()).value('waypost_object_calls_total', labels)).toBe(1)
+    expect(await fetchEdge('/health')).toMatchObject({
+      status: 200,
+      body: {
+        parts: { rooms: { status: 'degraded', reason: expect.stringContaining('timeouts') } },
+      },
+    })
   })
 })

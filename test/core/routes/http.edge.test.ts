@@ -1,8 +1,7 @@
 // Tests the edge's HTTP routes and their common error format.
 
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import { Ledger } from '../../../protocol/core/edge/budget/machine.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import * as features from '../../../workers/features.ts'
 import { withCore } from '../../../workers/routing/core-feature.ts'
@@ -23,20 +22,16 @@ const ask = async (path: string, init?: RequestInit) => {
 const CLASSES = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
 
 describe('GET /health', () => {
+  const ok = { status: 'ok' }
+  const parts = { rooms: ok, mail: ok, dht: ok, documents: ok, services: ok }
+
   it('shows only the status to an anonymous caller', async () => {
     expect((await ask('/health')).body).toEqual({
       status: 'ok',
+      parts,
       version: VERSION,
       uptimeMs: expect.any(Number),
     })
-  })
-
-  it("warns while the payers' budgets are reduced", async () => {
-    const share = vi.spyOn(Ledger.prototype, 'payerShare').mockReturnValue(0.25)
-    const { body } = await administered(() => ask('/health', { headers: ADMIN }))
-    share.mockRestore()
-
-    expect(body).toMatchObject({ status: 'ok', warning: expect.stringContaining('25%') })
   })
 
   it('probes one Durable Object of each class if the caller is an administrator', async () => {
@@ -46,12 +41,7 @@ describe('GET /health', () => {
       status: 'ok',
       version: VERSION,
       uptimeMs: expect.any(Number),
-      budget: {
-        rowsToday: expect.any(Number),
-        bytesToday: expect.any(Number),
-        storedBytes: expect.any(Number),
-        lowNetworks: [],
-      },
+      parts,
       objects: Object.fromEntries(
         CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }]),
       ),

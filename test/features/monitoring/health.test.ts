@@ -12,7 +12,7 @@ import { summaryOf } from './summaries.ts'
 
 const GOOD: Evidence = {
   expectsReports: true,
-  hasReports: true,
+  hasPeers: true,
   delivered: 1_000,
   failed: 0,
   medianRttMs: 40,
@@ -23,17 +23,15 @@ describe('health of a network', () => {
   it.each([
     ['healthy', { delivered: 950, failed: 50 }],
     ['degraded', { delivered: 949, failed: 51 }],
-    ['degraded', { delivered: 800, failed: 200 }],
-    ['unhealthy', { delivered: 799, failed: 201 }],
     ['healthy', { medianRttMs: 300, p95RttMs: 1_500 }],
     ['degraded', { medianRttMs: 301 }],
     ['degraded', { p95RttMs: 1_501 }],
-    ['unhealthy', { delivered: 1, failed: 99, medianRttMs: 5_000 }],
+    ['degraded', { delivered: 1, failed: 99, medianRttMs: 5_000 }], // Peers can lie.
     ['healthy', { delivered: 0, failed: 19 }], // These are too few messages to evaluate.
-    ['unhealthy', { delivered: 0, failed: 20 }],
+    ['degraded', { delivered: 0, failed: 20 }],
     ['healthy', { medianRttMs: null, p95RttMs: null }],
-    ['healthy', { hasReports: false, delivered: 0, medianRttMs: null, p95RttMs: null }],
-    ['unknown', { expectsReports: false, hasReports: false }],
+    ['healthy', { hasPeers: false, delivered: 0, failed: 100 }],
+    ['unknown', { expectsReports: false, hasPeers: false }],
   ] as const)('network health: is %s with %o', (status, evidence) => {
     const health = evaluateHealth({ ...GOOD, ...evidence })
     expect(health.status).toBe(status)

@@ -51,7 +51,7 @@ it('the Operations page and the webhook name the route, object class and region 
     'mostly at GET /v1/mailboxes/:id/devices, mostly in oc. Calls to RelayMailbox are failing'
   await page.locator('#operations-alerts').getByText(cause).waitFor()
   await expect
-    .poll(() => webhook.notices)
+    .poll(() => webhook.notices.filter(({ alert }) => alert !== 'outage'))
     .toMatchObject([{ alert: 'errors', text: expect.stringContaining(cause) }])
 
   for (const range of ['day', 'month', 'hour']) {

@@ -8,6 +8,7 @@ import {
   CALL_TIMEOUT_MS,
   OBJECT_CALLS_MIN,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { shedder } from '../../../workers/rate-limit/load-shedding.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
@@ -98,6 +99,23 @@ describe('the circuit breaker for mailboxes', () => {
     expect((await Metrics.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(
       1,
     )
+  })
+
+  it("does not blame a mailbox for the failure of one caller's service object", async () => {
+    freezeClock()
+    const owner = await mailbox()
+    const brokenObject = { run: () => Promise.reject(new Error('damaged')) }
+    const env = { SERVICE_OBJECTS: { getByName: () => brokenObject } }
+    const failing = vi
+      .spyOn(RelayMailbox.prototype, 'page')
+      .mockImplementation(() => serviceClient<{ draw(): void }>(env, 'budget', '7').draw() as never)
+
+    for (let i = 0; i < 3 * OBJECT_CALLS_MIN; i++) {
+      expect((await reads(owner)).body.error.code).toBe('internal')
+    }
+
+    failing.mockRestore()
+    expect((await reads(owner)).status).toBe(200)
   })
 
   it('does not count errors caused by invalid arguments as failures', async () => {

@@ -6,6 +6,7 @@
 
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
+import { CallLog } from '../../../protocol/core/edge/verdict.ts'
 import { Counter, Histogram, labels, NO_LABELS } from './prometheus.ts'
 
 const CALL_OUTCOMES = [
@@ -38,6 +39,8 @@ const newCounters = () => ({
   socketUpgrades: new Counter(),
   objectCalls: new Counter(),
   objectCallDurations: new Histogram(),
+  /** The evidence for the verdict on the edge. */
+  callLog: new CallLog(),
   /** Requests refused by load shedding. */
   shed: new Counter(seriesFor('priority', PRIORITIES)),
   passesIssued: new Counter([NO_LABELS]),

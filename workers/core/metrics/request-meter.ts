@@ -17,6 +17,7 @@ import {
   TRACED_PER_SECOND,
   type TraceContext,
 } from '../../../protocol/core/edge/trace.ts'
+import type { Outcome } from '../../../protocol/core/edge/verdict.ts'
 import type { Settings } from '../settings.ts'
 import { counters, type EXPORT_OUTCOMES, ensureIsolateStarted } from './counters.ts'
 
@@ -80,6 +81,8 @@ export class RequestMeter {
   /** The span of the request, and its parent. Undefined if the request is not traced. */
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
+  /** Many requests can do without a service, so these count only if the request fails too. */
+  readonly serviceFailures: Outcome[] = []
   #failure: CallFailure | undefined
   #wasShed = false
   readonly #spans: Span[] = []

@@ -27,7 +27,7 @@ const EVENTS_DESCRIPTION = `${WHO_SEES}
 The edge checks for changes every ${CACHE_LIFETIME_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${STREAM_LIFETIME_MS / 60_000} minutes, and
 browsers then reconnect. Event ids start at 1 in each stream. The data of each event is JSON:
 
-- \`health\`: sent first, and whenever it changes. The same as GET /network/health, without \`mail\`, \`history\` and the check of storage
+- \`health\`: sent first, and whenever it changes. The same as GET /network/health, without \`mail\` and \`history\`
 - \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, for at most ${WATCH_PEERS_MAX} peers
 - \`refusals\`: new refusals by code
 - \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`

@@ -2,11 +2,16 @@
 // isolate, so they have no `isolate` label.
 
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
-import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
+import { PART_STATUSES, PARTS } from '../../../protocol/core/edge/verdict.ts'
+import {
+  HEALTH_STATUSES,
+  rateWithoutReports,
+} from '../../../protocol/features/monitoring/health.ts'
 import type { NetworkStatus } from '../../../protocol/features/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { logFailure } from '../../core/metrics/log.ts'
 import { type Labels, labels, type MetricsPage } from '../../core/metrics/prometheus.ts'
-import { getNetworkStatus } from './shared-reads.ts'
+import { getNetworkStatus, getVerdict } from './shared-reads.ts'
 
 interface Sample {
   /** The labels besides `network`. */
@@ -21,40 +26,32 @@ interface Gauge {
 }
 
 const GAUGES: Readonly<Record<string, Gauge>> = {
-  waypost_network_health: {
-    help: 'Health of a network: 1 for its current status.',
-    read: ({ health }) =>
-      HEALTH_STATUSES.map((status) => ({
-        labels: { status },
-        value: status === health.status ? 1 : 0,
-      })),
-  },
   waypost_network_incomplete: {
     help: '1 if the edge has recently dropped reports, so that the other gauges may be off.',
     read: ({ health }) => (health.incomplete ? 1 : 0),
   },
   waypost_network_peers: {
-    help: 'Distinct peers in rooms.',
+    help: 'Estimated number of distinct peers in rooms.',
     read: ({ health }) => health.peers,
   },
   waypost_network_peer_status: {
-    help: 'Peers by status.',
+    help: 'Estimated number of peers, by status.',
     read: ({ health }) =>
       Object.entries(health.peerStatus).map(([status, value]) => ({ labels: { status }, value })),
   },
   waypost_network_rooms: {
-    help: 'Rooms with members.',
+    help: 'Estimated number of rooms with members.',
     read: ({ health }) => health.rooms,
   },
   waypost_network_links: {
-    help: 'Links that both ends have reported, by path.',
+    help: 'Estimated number of links that both ends have reported, by path.',
     read: ({ health }) => [
       { labels: { path: 'direct' }, value: health.links.direct },
       { labels: { path: 'relay' }, value: health.links.relay },
     ],
   },
   waypost_network_queue_depth: {
-    help: 'Messages waiting in the queues of clients, by priority.',
+    help: 'Estimated number of messages waiting in the queues of clients, by priority.',
     read: ({ queues }) =>
       PRIORITIES.map((priority) => ({ labels: { priority }, value: queues.queueDepth[priority] })),
   },
@@ -100,20 +97,51 @@ const GAUGES: Readonly<Record<string, Gauge>> = {
   },
 }
 
+function markStatus(
+  subject: Sample['labels'],
+  statuses: readonly string[],
+  current: string,
+): [Labels, number][] {
+  return statuses.map((status) => [labels({ ...subject, status }), status === current ? 1 : 0])
+}
+
 export async function writeNetworkGauges(
   c: EdgeContext,
   page: MetricsPage,
   networks: readonly string[],
 ): Promise<void> {
-  const statuses = await Promise.all(
-    networks.map(async (network) => ({ network, status: await getNetworkStatus(c, network) })),
+  // If the reports cannot be read, a scrape still gets the verdict and this isolate's metrics.
+  const readStatus = async (network: string) => {
+    const status = await getNetworkStatus(c, network).catch(
+      logFailure("reading a network's status"),
+    )
+    return { network, status }
+  }
+  const [verdict, statuses] = await Promise.all([
+    getVerdict(c),
+    Promise.all(networks.map(readStatus)),
+  ])
+
+  page.sharedGauge(
+    'waypost_edge_health',
+    'Health of each part of the edge: 1 for its current status.',
+    PARTS.flatMap((part) => markStatus({ part }, PART_STATUSES, verdict.parts[part].status)),
+  )
+
+  page.sharedGauge(
+    'waypost_network_health',
+    'Health of a network: 1 for its current status.',
+    statuses.flatMap(({ network, status }) => {
+      const health = status?.health ?? rateWithoutReports(verdict)
+      return markStatus({ network }, HEALTH_STATUSES, health.status)
+    }),
   )
 
   for (const [name, gauge] of Object.entries(GAUGES)) {
     const lines: [Labels, number][] = []
 
     for (const { network, status } of statuses) {
-      const result = gauge.read(status)
+      const result = status === undefined ? [] : gauge.read(status)
       const samples = typeof result === 'number' ? [{ labels: {}, value: result }] : result
 
       for (const sample of samples) {

@@ -1,15 +1,17 @@
 // The routes that report a network's health, and what waits in its clients and mailboxes.
 
-import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { chargedNetwork } from '../../../protocol/core/edge/budget/budget.ts'
 import { REGIONS } from '../../../protocol/core/edge/regions.ts'
-import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
+import { judgeWithoutService } from '../../../protocol/core/edge/verdict.ts'
+import {
+  HEALTH_STATUSES,
+  rateWithoutReports,
+} from '../../../protocol/features/monitoring/health.ts'
 import { ENVELOPES_PER_REPORT } from '../../../protocol/mail/mailbox/monitor.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../../protocol/mail/put-request.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
-import { checkBudgetCached } from '../../routing/health.ts'
-import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
+import { PARTS_SCHEMA } from '../../routing/health.ts'
+import { cacheLifetimeMs, getNetworkStatus, getReportedStatus } from './shared-reads.ts'
 
 export const region = s.oneOf([...REGIONS, 'unknown'])
 export const rttMs = s.nullable(
@@ -21,6 +23,12 @@ const backlog = {
   depth: s.described('Messages that wait in the priority queues of all clients', s.count),
   queueDepth: s.described('The same messages, by priority', s.perPriority(s.count)),
   backloggedPeers: s.described('Clients in which ten or more messages wait', s.count),
+}
+
+const rating = {
+  status: s.oneOf(HEALTH_STATUSES),
+  reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
+  parts: PARTS_SCHEMA,
 }
 
 const Health = s.object(
@@ -37,12 +45,11 @@ const Health = s.object(
       s.flag,
     ),
     estimated: s.described(
-      'The fields that are estimates, because quiet peers report late',
+      'The fields that are estimates, because quiet peers report late, and vanished ones never',
       s.list(s.text()),
     ),
     quietReportMs: s.described('How often a peer reports if it has no news', s.ms),
-    status: s.oneOf(HEALTH_STATUSES),
-    reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
+    ...rating,
     peers: s.described('Distinct peers in all rooms', s.count),
     peerStatus: s.described(
       'Peers by status. Disconnected peers are not included in `peers`',
@@ -190,7 +197,10 @@ export const healthRoutes: Routes = {
     summary: 'The health of a network, now and during the last hour',
     access: 'viewerIfClosed',
     query: { network: s.networkName },
-    responses: { 200: s.json('Totals from the latest reports', Health) },
+    responses: {
+      200: s.json('Totals from the latest reports', Health),
+      503: s.json('The reports cannot be read', s.object({ network: s.networkName, ...rating })),
+    },
     handler: networkHealth,
   },
   'GET /network/queue/stats': {
@@ -204,34 +214,20 @@ export const healthRoutes: Routes = {
 
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const [{ health }, problem] = await Promise.all([
-    getNetworkStatus(c, network),
-    findStorageProblem(c, network),
-  ])
 
-  const body: s.TypeOf<typeof Health> = { network, refreshMs: cacheLifetimeMs(c), ...health }
-  if (problem === undefined) {
+  try {
+    const { health } = await getNetworkStatus(c, network)
+    const body: s.TypeOf<typeof Health> = { network, refreshMs: cacheLifetimeMs(c), ...health }
     return c.json(body)
+  } catch (error) {
+    // The request's log line has the error.
+    return c.json({ network, ...rateWithoutReports(judgeWithoutService(error)) }, 503)
   }
-
-  return c.json({ ...body, status: 'unhealthy', reasons: [`The edge cannot store: ${problem}.`] })
-}
-
-/** Each check is an object request, and an open dashboard asks for the health all day. */
-const STORAGE_CHECK_AGE_MS_MAX = 120_000
-
-/** An edge that cannot write stores no reports either, so they would never show this. */
-async function findStorageProblem(c: EdgeContext, network: string): Promise<string | undefined> {
-  const { reason, value } = await checkBudgetCached(c, STORAGE_CHECK_AGE_MS_MAX)
-
-  // If the check got an answer, its reason is about the budget of the default network alone.
-  const isOtherBudget = value !== undefined && chargedNetwork(c.env, network) !== DEFAULT_NETWORK
-  return isOtherBudget ? undefined : reason
 }
 
 async function queueStats(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const { queues } = await getNetworkStatus(c, network)
+  const { queues } = await getReportedStatus(c, network)
   const body: s.TypeOf<typeof QueueStats> = {
     network,
     ...queues,

@@ -10,6 +10,7 @@ import { writeNetworkGauges } from './gauges.ts'
 import { healthRoutes } from './health.ts'
 import { countExchange, reportPeriodMs } from './isolate-report.ts'
 import { ALERT_URL, operationRoutes } from './operations.ts'
+import { getVerdict } from './shared-reads.ts'
 import { topologyRoutes } from './topology.ts'
 
 export { raiseAlert, reportPeriodMs } from './isolate-report.ts'
@@ -24,6 +25,7 @@ export const monitoring: EdgeFeature = {
     ...attemptRoutes,
     ...operationRoutes,
   },
+  verdict: getVerdict,
   onResponse: countExchange,
   metrics: (c, page, networks) => writeNetworkGauges(c as EdgeContext, page, networks),
   bootstrap: {

@@ -1,5 +1,6 @@
 // Counts the requests of this isolate by region and cause, and reports them to the metrics service
-// together with the outcomes of clients' attempts to connect directly to each other.
+// together with its evidence for the verdict on the edge, and the outcomes of clients' attempts to
+// connect directly to each other.
 //
 // An isolate may be evicted after any request. The first request that has something to report
 // therefore stays alive for a while through `waitUntil`, and then flushes all that has been
@@ -18,6 +19,7 @@ import {
   type ReportSettings,
   reportEveryMs,
 } from '../../../protocol/core/edge/report-period.ts'
+import { showsTrouble } from '../../../protocol/core/edge/verdict.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import type { RaisedAlert } from '../../../protocol/features/monitoring/alerts.ts'
 import {
@@ -29,11 +31,12 @@ import { addRoundTrip, readMetric } from '../../../protocol/features/monitoring/
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
 import { getAddressPayer } from '../../core/budget.ts'
 import type { Env, Exchange } from '../../core/feature.ts'
-import { getUnreportedCounts, takeUnreportedCounts } from '../../core/metrics/counters.ts'
+import { counters, getUnreportedCounts, takeUnreportedCounts } from '../../core/metrics/counters.ts'
 import { logFailure } from '../../core/metrics/log.ts'
 import { wasRefused } from '../../core/refusal.ts'
 import { getFailedRoute } from '../../routing/metrics.ts'
 import { getCfProperties, getRequestRegion } from '../../routing/region.ts'
+import { alertIfAtLimit } from './limit-alert.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so
@@ -51,7 +54,7 @@ const REQUESTS_PER_REPORT = 32
 const MONITORING_URL = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
 /** The report that waits to be sent, if a request has triggered one. */
-let pendingReport: { dueAtMs: number } | undefined
+let pendingReport: { dueAtMs: number; readonly requestUrl: string } | undefined
 
 /**
  * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not
@@ -76,7 +79,8 @@ function countResponse({ request, response }: Exchange): void {
   const failedRoute = getFailedRoute(request)
   addMetric(counts, `requests ${region}`)
 
-  if (failedRoute !== undefined || response.status === 503) {
+  const wasShed = response.status === 503 && !MONITORING_URL.test(request.url)
+  if (failedRoute !== undefined || wasShed) {
     addMetric(counts, `errors ${region}`)
     addMetric(counts, `failedRoute ${failedRoute ?? 'load shedding'}`)
   }
@@ -93,16 +97,24 @@ function countResponse({ request, response }: Exchange): void {
   }
 }
 
-function scheduleFlush({ request, env, context }: Exchange): void {
+function scheduleFlush({ request, response, env, context }: Exchange): void {
   // If a report is overdue, the platform may have ended the request that was to send it. This
   // request then starts a second timer for the same report, and the first timer to fire sends it.
   const isOnSchedule = pendingReport !== undefined && Date.now() <= pendingReport.dueAtMs
-  if (isOnSchedule || MONITORING_URL.test(request.url) || !isMonitoringEnabled(env)) {
+  if (isOnSchedule || MONITORING_URL.test(request.url)) {
     return
   }
 
-  const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / FLUSHES_PER_PERIOD)
-  const report = pendingReport ?? { dueAtMs: 0 }
+  // Even with metrics turned off, the verdict must learn of failures.
+  const isEnabled = isMonitoringEnabled(env)
+  const isRefusal = response.status >= 400 || wasRefused(response)
+  if (!isEnabled && !(isRefusal && hasTrouble())) {
+    return
+  }
+
+  const shareOfPeriodMs = reportPeriodMs(env) / FLUSHES_PER_PERIOD
+  const waitMs = isEnabled ? Math.min(FLUSH_AFTER_MS, shareOfPeriodMs) : FLUSH_AFTER_MS
+  const report = pendingReport ?? { dueAtMs: 0, requestUrl: request.url }
   report.dueAtMs = Date.now() + waitMs
   pendingReport = report
 
@@ -128,11 +140,14 @@ function scheduleFlush({ request, env, context }: Exchange): void {
   context.waitUntil(sleep(waitMs).then(flush))
 }
 
+const hasTrouble = () => showsTrouble(counters.callLog.evidence(Date.now()))
+
 /** Returns how many reports the pending one stands for. Only one in that many is sent. */
 function chooseSampleWeight(env: Env): number {
   const counts = getUnreportedCounts()
   const hasOnlyRequests = Object.keys(counts).every((name) => name.startsWith('requests '))
-  if (!hasOnlyRequests || unreportedAttempts.length > 0 || isLiveView(reportPeriodMs(env))) {
+  const hasNews = !hasOnlyRequests || unreportedAttempts.length > 0 || hasTrouble()
+  if (hasNews || isLiveView(reportPeriodMs(env))) {
     return 1
   }
 
@@ -148,17 +163,31 @@ export async function flushMetrics(env: Env, payer: Payer, weight = 1): Promise<
     return
   }
 
+  const { requestUrl } = pendingReport
   pendingReport = undefined
+
   const counts = takeUnreportedCounts()
   for (const [name, count] of Object.entries(counts)) {
     counts[name] = weight * count
   }
 
+  const service = metricsService(env)
+  const evidence = counters.callLog.evidence(Date.now())
+  const onFailure = async (error: unknown) => {
+    logFailure('reporting metrics')(error)
+    await alertIfAtLimit(error, env, requestUrl)
+  }
+
+  if (!isMonitoringEnabled(env)) {
+    await service.judge(evidence).catch(onFailure)
+    return
+  }
+
   // The service answers with the pairs of providers and NAT types that rarely connect directly.
   // Without an answer we cannot tell whether that still holds, so clients try every attempt.
-  const pairsToSkip = await metricsService(env)
-    .reportIsolate(counts, unreportedAttempts.splice(0), payer)
-    .catch(logFailure('reporting metrics'))
+  const pairsToSkip = await service
+    .reportIsolate(counts, unreportedAttempts.splice(0), payer, evidence)
+    .catch(onFailure)
   kindsByProviderAsn = kindsByProvider(pairsToSkip ?? [])
 }
 

@@ -1,17 +1,22 @@
 // Makes sure that many readers of a network's metrics cost no more than one.
 //
 // A response from the metrics service is shared by all requests of an isolate, including those that
-// arrive while it loads. Through the Cache API it is also shared with the other isolates of a data
-// centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
+// arrive while it loads. It is also shared with the other isolates of a data centre.
 
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { judgeWithoutService, type Verdict } from '../../../protocol/core/edge/verdict.ts'
+import { applyVerdict } from '../../../protocol/features/monitoring/health.ts'
 import {
   metricsService,
   type NetworkStatus,
 } from '../../../protocol/features/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { counters } from '../../core/metrics/counters.ts'
 import { logFailure } from '../../core/metrics/log.ts'
-import { type Loaded, SharedLoads } from '../../core/shared-loads.ts'
+import { SharedLoads } from '../../core/shared-loads.ts'
+import { loadThroughCache } from './data-centre-cache.ts'
 import { reportPeriodMs } from './isolate-report.ts'
+import { alertIfAtLimit } from './limit-alert.ts'
 
 /**
  * How long a response is cached. This is longer than the 10 s after which an idle object
@@ -29,6 +34,13 @@ const RESPONSES_MAX = 64
  */
 const CACHED_LOADS_MAX = 20
 
+/** An uptime monitor gives up after several seconds, and should get an answer before that. */
+const VERDICT_TIMEOUT_MS = 5_000
+/** The verdict is cached for longer, so that polling it takes at most 3% of the Free plan. */
+const LIFETIMES_PER_VERDICT = 2
+
+/** This has a cache of its own, so that requests for many networks cannot evict it. */
+const verdicts = new SharedLoads<Verdict>('the metrics service', 1)
 const responses = new SharedLoads<unknown>('the metrics service', RESPONSES_MAX)
 const loadsByRequest = new WeakMap<EdgeContext, number>()
 
@@ -47,8 +59,35 @@ export function cacheLifetimeMs(c: EdgeContext): number {
   return Math.min(CACHE_LIFETIME_MS, lifetimeMs)
 }
 
-export function getNetworkStatus(c: EdgeContext, network: string): Promise<NetworkStatus> {
+/** Returns the verdict on the edge, which every route shows. Never rejects. */
+export function getVerdict(c: EdgeContext, { mayBeCached = true } = {}): Promise<Verdict> {
+  const maxAgeMs = mayBeCached ? LIFETIMES_PER_VERDICT * cacheLifetimeMs(c) : 0
+  const load = async () => ({ atMs: Date.now(), value: await requestVerdict(c) })
+  return verdicts.get('verdict', maxAgeMs, load).catch(judgeWithoutService)
+}
+
+async function requestVerdict(c: EdgeContext): Promise<Verdict> {
+  try {
+    const evidence = counters.callLog.evidence(Date.now())
+    return await withDeadline(metricsService(c.env).judge(evidence), VERDICT_TIMEOUT_MS)
+  } catch (error) {
+    logFailure('asking for the verdict')(error)
+    c.executionCtx.waitUntil(alertIfAtLimit(error, c.env, c.req.url))
+    return judgeWithoutService(error)
+  }
+}
+
+/** Returns what a network's objects have reported, without the verdict on the edge. */
+export function getReportedStatus(c: EdgeContext, network: string): Promise<NetworkStatus> {
   return getCached(c, `status/${network}`, () => metricsService(c.env).status(network))
+}
+
+export async function getNetworkStatus(c: EdgeContext, network: string) {
+  const [{ health, queues }, verdict] = await Promise.all([
+    getReportedStatus(c, network),
+    getVerdict(c),
+  ])
+  return { health: applyVerdict(health, verdict), queues }
 }
 
 /**
@@ -61,46 +100,12 @@ export async function getCached<T>(
   load: () => Promise<T>,
 ): Promise<T> {
   const maxAgeMs = cacheLifetimeMs(c)
-  const response = await responses.get(key, maxAgeMs, () =>
-    loadThroughCache(c, key, maxAgeMs, load),
+  const response = await responses.get(key, maxAgeMs, async () =>
+    countLoad(c) > CACHED_LOADS_MAX
+      ? { atMs: Date.now(), value: await load() }
+      : loadThroughCache(c.req.url, key, maxAgeMs, load),
   )
   return response as T
-}
-
-/** Takes the response from the data centre's cache if it is recent, or loads and caches it. */
-async function loadThroughCache(
-  c: EdgeContext,
-  key: string,
-  maxAgeMs: number,
-  load: () => Promise<unknown>,
-): Promise<Loaded<unknown>> {
-  const loads = countLoad(c)
-  if (loads > CACHED_LOADS_MAX) {
-    return { atMs: Date.now(), value: await load() }
-  }
-
-  const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
-
-  // These responses contain user ids, so they stay out of the default cache, from which the zone
-  // also serves its visitors.
-  const cache = await caches.open('waypost-network')
-
-  // The cache is only an optimization, so a cache error is treated as a miss.
-  const cached = await cache
-    .match(url)
-    .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
-    .catch(logCacheFailure('reading the cache'))
-  if (cached !== undefined && isRecent(cached, maxAgeMs)) {
-    return cached
-  }
-
-  const loaded = { atMs: Date.now(), value: await load() }
-  const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
-  await cache
-    .put(url, Response.json(loaded, { headers }))
-    .catch(logCacheFailure('writing the cache'))
-
-  return loaded
 }
 
 /** Returns how many loads this request has made, including this one. */
@@ -108,24 +113,4 @@ function countLoad(c: EdgeContext): number {
   const loads = (loadsByRequest.get(c) ?? 0) + 1
   loadsByRequest.set(c, loads)
   return loads
-}
-
-function isRecent({ atMs }: Loaded<unknown>, maxAgeMs: number): boolean {
-  // The age is negative if the entry was written by a machine whose clock is ahead of ours.
-  const ageMs = Date.now() - atMs
-  return Math.abs(ageMs) < maxAgeMs
-}
-
-/** Logs a cache error, unless the edge has no cache at all, which is normal for a local edge. */
-function logCacheFailure(what: string): (error: unknown) => undefined {
-  const log = logFailure(what)
-
-  return (error) => {
-    const hasNoCache = String(error).includes('No Cache was configured')
-    if (!hasNoCache) {
-      log(error)
-    }
-
-    return undefined
-  }
 }

@@ -1,12 +1,12 @@
 // The circuit breakers for one class of Durable Objects: one for the whole class, and one for each
-// object that failed recently. Healthy objects need no breaker, which keeps memory bounded.
+// object that is failing. Healthy objects need no breaker, which keeps memory bounded.
 //
-// Once an object's own breaker has opened, its failures stop counting against the class, so one bad
-// object cannot block calls to the others. The class breaker opens only when many objects fail at
-// once.
+// Broken objects must harm only their own users, however many they are and however often those
+// retry. So only an object's first failure counts against its class, a failing object is never the
+// class's probe, and the class's breaker opens only if no recent call has succeeded.
 //
-// The Worker keeps one table for each class in each isolate. workers/routing/object-calls.ts
-// calls `tryCall` before every call to an object, and `record` after it.
+// Each isolate of the Worker keeps one table for each class, and one for each service.
+// workers/routing/object-calls.ts calls `tryCall` before every call, and `record` after it.
 
 import { BoundedMap } from '../../base/containers/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -24,15 +24,16 @@ import {
  * oldest breaker is evicted first.
  */
 const FAILING_OBJECTS_MAX = 512
+/** An object with few users gets few calls, especially if each of them hangs until its timeout. */
+const OBJECT_WINDOW_MS = 60_000
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerPermit {
   /** The name of the object. */
   readonly name: string
-  /** The call as the class's breaker knows it. */
-  readonly atClassBreaker: BreakerCall
-  /** The call as the object's own breaker knows it. Undefined if it had no breaker at the time. */
-  readonly atOwnBreaker: BreakerCall | undefined
+  /** The breaker that has let the call pass: the object's own if it has one, or else its class's. */
+  readonly breaker: CircuitBreaker
+  readonly call: BreakerCall
 }
 
 /** The combined decision of both breakers. */
@@ -51,65 +52,49 @@ export class BreakerTable {
   constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
     this.#random = random
     this.#objectBreakers = new BoundedMap(objectsMax)
-    this.classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random)
+    this.classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random, { badShare: 1 })
   }
 
   /** A call may proceed only if both the object's breaker and the class's breaker let it pass. */
   tryCall(name: string, nowMs: number): ObjectVerdict {
     const ownBreaker = this.#objectBreakers.get(name)
-    const ownVerdict = ownBreaker?.tryCall(nowMs)
-    if (ownVerdict?.pass === false) {
-      return { ...ownVerdict, by: 'object' }
+    const decidesAlone = ownBreaker !== undefined && this.classBreaker.wouldPass(nowMs)
+    const breaker = decidesAlone ? ownBreaker : this.classBreaker
+
+    const verdict = breaker.tryCall(nowMs)
+    if (!verdict.pass) {
+      return { ...verdict, by: decidesAlone ? 'object' : 'class' }
     }
 
-    const classVerdict = this.classBreaker.tryCall(nowMs)
-    if (!classVerdict.pass) {
-      // A half-open object breaker may have just admitted this call as its only probe. The call
-      // will not happen, so we report it as inconclusive, which lets the next call be the probe.
-      if (ownVerdict !== undefined) {
-        ownBreaker?.record(ownVerdict.call, 'inconclusive', nowMs)
-      }
-      return { ...classVerdict, by: 'class' }
-    }
-
-    return {
-      pass: true,
-      call: { name, atClassBreaker: classVerdict.call, atOwnBreaker: ownVerdict?.call },
-    }
+    return { pass: true, call: { name, breaker, call: verdict.call } }
   }
 
   /** Reports the end of a call, first to the class's breaker and then to the object's own. */
-  record(
-    { name, atClassBreaker, atOwnBreaker }: BreakerPermit,
-    outcome: CallOutcome,
-    nowMs: number,
-  ): void {
+  record({ name, breaker, call }: BreakerPermit, outcome: CallOutcome, nowMs: number): void {
+    const isBad = breaker.isBad(call, outcome, nowMs)
+    const reportTo = (recipient: CircuitBreaker, result: CallOutcome) =>
+      recipient === breaker
+        ? recipient.record(call, result, nowMs)
+        : recipient.recordWithoutTry(call.beganAtMs, result, nowMs)
+
+    const isRepeatedFailure = isBad && this.#objectBreakers.has(name)
+    reportTo(this.classBreaker, isRepeatedFailure ? 'inconclusive' : outcome)
+
+    if (isBad && !isRepeatedFailure) {
+      const tuning = { windowMs: OBJECT_WINDOW_MS }
+      this.#objectBreakers.set(name, new CircuitBreaker(OBJECT_CALLS_MIN, this.#random, tuning))
+    }
+
     const ownBreaker = this.#objectBreakers.get(name)
-    const isBad = this.classBreaker.isBad(atClassBreaker, outcome, nowMs)
-
-    // Further failures of an object that is known to be broken say nothing about its class.
-    const isKnownToFail = ownBreaker !== undefined && ownBreaker.state !== 'closed'
-    const classOutcome = isBad && isKnownToFail ? 'inconclusive' : outcome
-    this.classBreaker.record(atClassBreaker, classOutcome, nowMs)
-
-    // An object gets its own breaker with its first bad call. That call began before the breaker
-    // existed, and so did not pass through its `tryCall`.
     if (ownBreaker === undefined) {
-      if (isBad) {
-        this.#addBreaker(name).recordWithoutTry(atClassBreaker.beganAtMs, outcome, nowMs)
-      }
       return
     }
 
-    if (atOwnBreaker === undefined) {
-      // Another call gave the object its breaker while this one was in progress.
-      ownBreaker.recordWithoutTry(atClassBreaker.beganAtMs, outcome, nowMs)
-    } else {
-      ownBreaker.record(atOwnBreaker, outcome, nowMs)
-    }
+    reportTo(ownBreaker, outcome)
 
-    const hasRecovered = ownBreaker.state === 'closed' && ownBreaker.counts(nowMs).bad === 0
-    if (hasRecovered) {
+    // An object that works for some of its callers must stay open to them.
+    const isWorking = outcome === 'succeeded' && !isBad && ownBreaker.state === 'closed'
+    if (isWorking) {
       this.#objectBreakers.delete(name)
     }
   }
@@ -122,11 +107,5 @@ export class BreakerTable {
     }
 
     return counts
-  }
-
-  #addBreaker(name: string): CircuitBreaker {
-    const breaker = new CircuitBreaker(OBJECT_CALLS_MIN, this.#random)
-    this.#objectBreakers.set(name, breaker)
-    return breaker
   }
 }

@@ -24,7 +24,7 @@ export const CALL_TIMEOUT_MS = 10_000
  * chance, or to a deploy that moved the object.
  */
 export const OBJECT_CALLS_MIN = 5
-/** A class's breaker needs more calls, so that a single failing object trips its own first. */
+/** A class's breaker counts one failure for each object, so this many objects must fail. */
 export const CLASS_CALLS_MIN = 4 * OBJECT_CALLS_MIN
 
 export const BREAKER = {
@@ -89,9 +89,6 @@ export type BreakerState = (typeof BREAKER_STATES)[number]
 export const HEALTHS = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type BreakerHealth = (typeof HEALTHS)[number]
 
-/** Returns the index of the time slice that contains this moment. */
-const sliceIndexAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER.slices))
-
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerCall {
   readonly beganAtMs: number
@@ -109,13 +106,13 @@ export type BreakerVerdict =
  */
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
-/** The two values of `BREAKER` that a breaker may override. */
-type Timeouts = Readonly<Record<'badAfterMs' | 'probeMs', number>>
+/** The values of `BREAKER` that a breaker may override. */
+type Tuning = Readonly<Record<'badAfterMs' | 'badShare' | 'probeMs' | 'windowMs', number>>
 
 export class CircuitBreaker {
   readonly #callsMin: number
   readonly #random: Random
-  readonly #timeouts: Timeouts
+  readonly #tuning: Tuning
   /** The counts of the latest time slices that had calls, oldest first. */
   #slices: { readonly index: number; counts: CallCounts }[] = []
   #state: BreakerState = 'closed'
@@ -136,11 +133,11 @@ export class CircuitBreaker {
   constructor(
     callsMin = OBJECT_CALLS_MIN,
     random: Random = () => 0.5,
-    timeouts: Timeouts = BREAKER,
+    tuning: Partial<Tuning> = {},
   ) {
     this.#callsMin = callsMin
     this.#random = random
-    this.#timeouts = timeouts
+    this.#tuning = { ...BREAKER, ...tuning }
   }
 
   get state(): BreakerState {
@@ -185,7 +182,7 @@ export class CircuitBreaker {
 
     // We are half open, so only one call may be in progress.
     if (this.#probe !== undefined) {
-      return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#timeouts.probeMs - nowMs }
+      return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#tuning.probeMs - nowMs }
     }
 
     this.#probe = call
@@ -231,16 +228,22 @@ export class CircuitBreaker {
       return false
     }
 
-    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#timeouts.badAfterMs
+    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#tuning.badAfterMs
   }
 
   counts(nowMs: number): CallCounts {
-    const recent = this.#slices.filter(({ index }) => index > sliceIndexAt(nowMs) - BREAKER.slices)
+    const currentIndex = this.#sliceIndexAt(nowMs)
+    const recent = this.#slices.filter(({ index }) => index > currentIndex - BREAKER.slices)
     return recent.reduce((total, { counts }) => addCounts(total, counts), NO_CALLS)
   }
 
   health(nowMs: number): BreakerHealth {
     return classifyHealth(this.#state, this.counts(nowMs))
+  }
+
+  /** Returns the index of the time slice that contains this moment. */
+  #sliceIndexAt(nowMs: number): number {
+    return Math.floor(nowMs / (this.#tuning.windowMs / BREAKER.slices))
   }
 
   #addToCounts(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
@@ -254,7 +257,7 @@ export class CircuitBreaker {
     }
 
     // If the clock has gone backwards, the call is added to the newest slice.
-    const index = sliceIndexAt(nowMs)
+    const index = this.#sliceIndexAt(nowMs)
     const newest = this.#slices.at(-1)
     if (newest !== undefined && newest.index >= index) {
       newest.counts = addCounts(newest.counts, counts)
@@ -276,13 +279,13 @@ export class CircuitBreaker {
 
   #shouldOpen(nowMs: number): boolean {
     const { calls, bad } = this.counts(nowMs)
-    return calls >= this.#callsMin && bad >= calls * BREAKER.badShare
+    return calls >= this.#callsMin && bad >= calls * this.#tuning.badShare
   }
 
   /** Treats a probe that has never reported its result as failed. */
   #expireProbe(nowMs: number): void {
     const probe = this.#probe
-    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#timeouts.probeMs) {
+    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#tuning.probeMs) {
       this.#open(nowMs)
     }
   }

@@ -130,7 +130,7 @@ describe('a traced request', () => {
     const classes = Object.keys(objects).sort()
 
     // In addition to probing each class, the route calls the ServiceObject for these.
-    const services = ['the state of the budgets', "the network's usage", 'the audit']
+    const services = ['the verdict', 'the audit']
     const spans = await spansOfTrace(traceId, 1 + 2 * (services.length + classes.length))
     for (const span of spans) {
       expectSound(span)
