@@ -101,7 +101,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     // Fills in the values of `c.get()`.
     setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }),
     // Counts, traces and logs the request and its calls to objects.
-    meterRequests(features),
+    meterRequests(features, isRehearsal),
     // Adds the CORS and security headers to any response, including the refusals below.
     responseHeaders,
     // Checks the settings, `REQUEST_CHECKS`, and the number of requests in flight.

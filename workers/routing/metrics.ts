@@ -16,7 +16,7 @@ import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
 import { counters, ensureIsolateStarted } from '../core/metrics/counters.ts'
-import { log } from '../core/metrics/log.ts'
+import { log, logFailure } from '../core/metrics/log.ts'
 import { type Labels, labels, MetricsPage, NO_LABELS } from '../core/metrics/prometheus.ts'
 import {
   createMeter,
@@ -35,7 +35,6 @@ import {
   registerObjectClass,
 } from './object-calls.ts'
 import { METHODS } from './request-filter.ts'
-import { isRehearsal } from './warm-up.ts'
 
 /** The route label for requests that match no route. */
 const NO_ROUTE = 'none'
@@ -70,7 +69,10 @@ export function getRoutePattern(c: EdgeContext): string {
  * Returns the middleware that measures each request. It replaces the bindings in `c.env`, so that
  * the request's calls to the features' objects are measured too.
  */
-export function meterRequests(features: readonly EdgeFeature[]) {
+export function meterRequests(
+  features: readonly EdgeFeature[],
+  isRehearsal: (c: EdgeContext) => boolean,
+) {
   const classNameByBinding = Object.assign({}, ...features.map((feature) => feature.objects))
   const meterBindings = createBindingMeter(classNameByBinding)
 
@@ -243,7 +245,8 @@ async function serveMetrics(c: EdgeContext): Promise<Response> {
 
   if (networks.length > 0) {
     for (const feature of c.get('features')) {
-      await feature.metrics?.(c, page, networks)
+      // During an outage, one feature's failing object must not hide the other metrics.
+      await feature.metrics?.(c, page, networks).catch(logFailure(`metrics of ${feature.name}`))
     }
   }
 

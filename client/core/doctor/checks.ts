@@ -120,13 +120,13 @@ async function checkHealth({ platform }: Examination): Promise<Finding> {
   }
 
   const { status, reason, parts } = reply.body
+  if (status === 'quota' && reason?.includes('disk')) {
+    return bad(outOfQuota(reason).what, 'Free some space on its server. It needs no restart.')
+  }
+
   if (status === 'quota') {
     const { what, advice } = outOfQuota(reason)
     return bad(what, advice)
-  }
-
-  if (reason === 'the disk is full') {
-    return bad('The edge’s disk is full.', 'Free some space on its server. It needs no restart.')
   }
 
   if (status !== 'ok') {

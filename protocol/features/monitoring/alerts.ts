@@ -150,7 +150,7 @@ export function createNotice(
 
 // ---- the alerts of the verdict on the edge ------------------------------------------------------
 
-/** A refused client may wait for two minutes before it tries again, and the alert must outlast that. */
+/** Refused clients pause before they try again, and the alert must outlast those pauses. */
 const QUOTA_HOLD_MS = 10 * MINUTE_MS
 
 export function listVerdictAlerts({ parts }: Verdict, { refusals }: Evidence): RaisedAlert[] {

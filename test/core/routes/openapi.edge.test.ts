@@ -2,6 +2,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
+import { judge, NO_EVIDENCE } from '../../../protocol/core/edge/verdict.ts'
 import * as features from '../../../workers/features.ts'
 import { withCore } from '../../../workers/routing/core-feature.ts'
 import { openApiDocument } from '../../../workers/routing/openapi.ts'
@@ -33,7 +34,7 @@ describe('checking responses against the OpenAPI document', () => {
   const probe = { ok: true, latencyMs: 1 }
   const classes = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
   const objects = Object.fromEntries(classes.map((name) => [name, probe]))
-  const health = { status: 'ok', version: '1', uptimeMs: 1, objects }
+  const health = { ...judge(NO_EVIDENCE), version: '1', uptimeMs: 1, objects }
   const refusal = (code: string) => ({ error: { code, message: 'no' } })
 
   it.each([

@@ -17,7 +17,7 @@ import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { Webhook } from '../../support/servers/webhook.ts'
 import { waitOutMidnight } from '../../support/time/midnight.ts'
-import { body, rawSocket, saved } from '../documents/helpers.ts'
+import { body, rawSocket } from '../documents/helpers.ts'
 
 const cloud = { latencyMs: 0 }
 const POLL_MS = 30_000
@@ -32,7 +32,7 @@ async function startWebhook() {
 async function startBreakableEdge(settings = {}) {
   const webhook = await startWebhook()
   const vars = { ADMIN_TOKEN, ALERT_URL: webhook.url, ...settings }
-  const edge = await LocalEdge.start({ cloud, vars, onLog: () => {} })
+  const edge = await LocalEdge.start({ cloud, vars })
   onTestFinished(() => edge.stop())
 
   const advance = (ms: number) => callPlatform(new URL(edge.url), 'advance', [ms])
@@ -58,15 +58,15 @@ function damage(file: string): void {
   writeFileSync(file, 'damaged'.repeat(2_000))
 }
 
-/** Leaves the database readable, but makes every new row fail. */
+/** Leaves the database readable, but makes the write of every new key fail. */
 function breakWrites(file: string): void {
   using database = new DatabaseSync(file)
-  const tables = database.prepare(`SELECT name FROM sqlite_master WHERE type = 'table'`).all()
-  for (const { name } of tables.filter(({ name }) => !/^sqlite_|METADATA/.test(`${name}`))) {
-    database.exec(
-      `CREATE TRIGGER "broken ${name}" BEFORE INSERT ON "${name}" BEGIN SELECT RAISE(ABORT, 'damaged'); END`,
-    )
-  }
+  const keys = database
+    .prepare('SELECT quote(key) AS quoted FROM _cf_KV')
+    .all()
+    .map(({ quoted }) => quoted)
+  const collision = `CASE WHEN key IN (${keys}) THEN key ELSE ${keys[0]} END`
+  database.exec(`CREATE UNIQUE INDEX damage ON _cf_KV (${collision})`)
 }
 
 /** Reads the verdict from each route that shows it. */
@@ -121,21 +121,22 @@ async function putValue(waypost: ReadyWaypost) {
   return dht.put(new Uint8Array(10))
 }
 
-async function openNotes(url: string) {
-  const notes = await openPrivateDocument(await openClient(url), 'notes').ready
+function editNotes(waypost: ReadyWaypost) {
+  const notes = openPrivateDocument(waypost, 'notes')
   notes.on('state', () => {})
-  body(notes).insert(0, 'first')
-  await saved(notes)
-  return notes
+  body(notes).insert(0, 'an edit')
+  return { notes, outcome: codeOf(notes.sync()) }
 }
 
 async function prepareDocument(url: string): Promise<Use> {
   const access = { id: new Uint8Array(32), self: { accessKey: new Uint8Array(32) } }
+
+  // A log that works can tell that it has no such member.
   return async () => {
     const { socket, received, frames } = await rawSocket(url, access)
     await expect.poll(() => received.length).toBeGreaterThan(0)
     socket.close()
-    return frames('page').length + frames('result').length > 0
+    return frames('denied').length > 0
   }
 }
 
@@ -194,16 +195,20 @@ it('notices an outage even if metrics are turned off', async () => {
 })
 
 it('notices documents that open, but cannot store an edit', async () => {
-  const { url, advance, changeDatabases } = await startBreakableEdge()
-  const notes = await openNotes(url)
-  await changeDatabases('DocumentLog', breakWrites)
-  body(notes).insert(0, 'second')
+  const { url, changeDatabases } = await startBreakableEdge({ REPORT_EVERY_MS: 1_000 })
+  const waypost = await openClient(url)
+  const { notes, outcome } = editNotes(waypost)
+  expect(await outcome).toBe('none')
+  await notes.close()
 
-  const readLater = () => advance(5_000).then(() => readVerdict(url))
-  await expect.poll(readLater, { interval: 500 }).toMatchObject({
-    ...RED,
-    reason: 'documents are failing with storage errors (1 of 1 recently used)',
-  })
+  await changeDatabases('DocumentLog', breakWrites)
+  editNotes(waypost)
+
+  // The client may wait for its request's timeout before it reconnects.
+  const readReason = async () => (await readVerdict(url)).parts.documents.reason
+  await expect
+    .poll(readReason, { interval: 500, timeout: 45_000 })
+    .toBe('documents are failing with storage errors (1 of 1 recently used)')
 })
 
 it('says so if the verdict cannot be had', async () => {
@@ -225,19 +230,16 @@ it.each(['a request', "a document's socket"])(
   async (path) => {
     await waitOutMidnight()
     const webhook = await startWebhook()
-    const vars = { ALERT_URL: webhook.url }
+    const vars = { ALERT_URL: webhook.url, USER_BUDGET_SCALE: '0.0000001' }
     await using edge = await startCloudEdge({ cloud, vars })
+    const waypost = await openClient(edge.url)
 
     if (path === 'a request') {
-      await edge.deploy({ vars: { USER_BUDGET_SCALE: '0.0000001' } })
-      const waypost = await openClient(edge.url)
       for (let attempt = 0; attempt < 12; attempt++) {
         expect(await codeOf(putValue(waypost))).toBe('quota')
       }
     } else {
-      const notes = await openNotes(edge.url)
-      await edge.deploy({ vars: { USER_BUDGET_SCALE: '0.0000001' } })
-      body(notes).insert(0, 'second')
+      const { notes } = editNotes(waypost)
       await expect.poll(() => notes.error?.code).toBe('quota')
     }
 
@@ -289,7 +291,6 @@ it('takes under 5% of the Free plan to be polled every 30 seconds, and nothing w
   }
 
   const { workerRequests, objectRequests, rowsWritten, awakeMs } = await edge.meters()
-  console.info('METERS', JSON.stringify(await edge.meters()))
   const timesPerDay = DAY_MS / (polls * POLL_MS)
   expect(Math.max(workerRequests, objectRequests, rowsWritten) * timesPerDay).toBeLessThan(
     0.05 * FREE_PLAN_DAILY,

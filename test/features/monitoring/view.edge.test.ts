@@ -164,7 +164,7 @@ describe('cached responses', () => {
     const answers = await Promise.all(
       Array.from({ length: 10 }, () => broken('/network/health?network=broken')),
     )
-    expect([new Set(answers.map(({ status }) => status)), asked]).toEqual([new Set([500]), 1])
+    expect([new Set(answers.map(({ status }) => status)), asked]).toEqual([new Set([503]), 1])
   })
 
   it('reloads the network health after 15 s', async () => {
