@@ -41,12 +41,12 @@ export function serviceClient<Service>(
         return undefined
       }
 
-      return (...args: readonly unknown[]) =>
-        env.SERVICE_OBJECTS.getByName(objectName)
-          .run(method, args)
-          .catch((error: unknown) => {
-            throw blameService(error, objectName)
-          })
+      return (...args: readonly unknown[]) => {
+        const answer = env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
+        return Promise.resolve(answer).catch((error: unknown) => {
+          throw blameService(error, objectName)
+        })
+      }
     },
   })
 }

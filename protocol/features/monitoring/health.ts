@@ -379,7 +379,7 @@ export function evaluateHealth(evidence: Evidence): Rating {
   }
 
   if (!hasPeers) {
-    return { status: 'healthy', reasons: ['No peer is in a room.'] }
+    return { status: 'healthy', reasons: ['The edge is up, and no peer is in a room.'] }
   }
 
   const success = successRate(evidence) ?? 1
