@@ -379,7 +379,10 @@ export function evaluateHealth(evidence: Evidence): Rating {
   }
 
   if (!hasPeers) {
-    return { status: 'healthy', reasons: ['The edge is up, and no peer is in a room.'] }
+    const hadMessages = evidence.delivered + evidence.failed > 0
+    const delivery = hadMessages ? [describeDelivery(evidence)] : []
+    const reasons = ['The edge is up, and no peer is in a room.', ...delivery]
+    return { status: 'healthy', reasons }
   }
 
   const success = successRate(evidence) ?? 1

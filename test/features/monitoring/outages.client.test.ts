@@ -65,8 +65,8 @@ function breakWrites(file: string): void {
     .prepare('SELECT quote(key) AS quoted FROM _cf_KV')
     .all()
     .map(({ quoted }) => quoted)
-  const collision = `CASE WHEN key IN (${keys}) THEN key ELSE ${keys[0]} END`
-  database.exec(`CREATE UNIQUE INDEX damage ON _cf_KV (${collision})`)
+  const failsForNewKeys = `CASE WHEN key IN (${keys}) THEN key ELSE json('{' || key) END`
+  database.exec(`CREATE INDEX damage ON _cf_KV (${failsForNewKeys})`)
 }
 
 /** Reads the verdict from each route that shows it. */
