@@ -23,12 +23,12 @@ const { SERVICE_OBJECTS } = env as unknown as ServiceEnv
 
 /**
  * Returns a function that sends requests to an edge. `before` runs before each call of the metrics
- * service.
+ * service, except for the verdict, whose cache all of these tests share.
  */
 function edgeWith(before: () => void) {
   const getByName = (name: string) => ({
     async run(method: string, args: readonly unknown[]) {
-      if (name === '#metrics') {
+      if (name === '#metrics' && method !== 'judge') {
         before()
       }
 

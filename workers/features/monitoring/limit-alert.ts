@@ -4,12 +4,12 @@
 // Isolates can agree on who has sent it only through the cache of their data centre. So the webhook
 // may get several copies, and it gets no notice of the end.
 
-import { postJson } from '../../../durable-objects/core/post-json.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import {
   ALERT_REPEAT_MS,
   createNotice,
   createQuotaAlert,
+  type Notice,
   WEBHOOK_TIMEOUT_MS,
 } from '../../../protocol/features/monitoring/alerts.ts'
 import type { Env } from '../../core/feature.ts'
@@ -29,7 +29,7 @@ export async function alertIfAtLimit(error: unknown, env: Env, requestUrl: strin
 
   const { forMs, ...alert } = createQuotaAlert(problem)
   const notice = createNotice({ ...alert, sinceMs: nowMs, untilMs: nowMs + forMs }, nowMs)
-  const send = () => postJson(ALERT_URL, notice, WEBHOOK_TIMEOUT_MS)
+  const send = () => postNotice(ALERT_URL, notice)
 
   try {
     sentAtMs = nowMs
@@ -37,5 +37,20 @@ export async function alertIfAtLimit(error: unknown, env: Env, requestUrl: strin
   } catch (webhookError) {
     sentAtMs = 0 // The next call that fails tries again.
     logFailure('sending an alert')(webhookError)
+  }
+}
+
+async function postNotice(url: string, notice: Notice): Promise<void> {
+  const response = await fetch(url, {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify(notice),
+    redirect: 'manual',
+    signal: AbortSignal.timeout(WEBHOOK_TIMEOUT_MS),
+  })
+
+  await response.body?.cancel()
+  if (!response.ok) {
+    throw new Error(`the webhook answered with status ${response.status}`)
   }
 }
