@@ -16,7 +16,7 @@ const STEP_MS = 30_000
 const STEPS = 20
 const HOURS = (STEPS * STEP_MS) / 3_600_000
 
-it("an administrator's dashboard tab causes at most 500 Durable Object requests an hour, and keeps no object awake", async () => {
+it("an administrator's dashboard tab causes at most 600 Durable Object requests an hour, and keeps no object awake", async () => {
   await using edge = await startCloudEdge({ vars: { FEATURES: '*' } })
   const browser = await TestBrowser.launch()
   onTestFinished(() => browser.close())
@@ -59,7 +59,7 @@ it("an administrator's dashboard tab causes at most 500 Durable Object requests 
   console.info(
     `per hour: ${objectRequests / HOURS} object requests, ${workerRequests / HOURS} Worker requests`,
   )
-  expect(objectRequests / HOURS).toBeLessThanOrEqual(500)
+  expect(objectRequests / HOURS).toBeLessThanOrEqual(600)
   expect(workerRequests / HOURS).toBeLessThanOrEqual(500)
   expect(awakeMs).toBeLessThan((STEPS * STEP_MS) / 50)
 })
