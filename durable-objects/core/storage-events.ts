@@ -2,6 +2,8 @@
 // it. `Tables.write()` does this automatically. An object that keeps persistent data in key-value
 // storage calls `markStored`.
 
+import { recordFormat } from './storage-format.ts'
+
 export interface StorageListener {
   onWrite(): void
   onDeleteAll(): void
@@ -13,10 +15,9 @@ export function listenToStorage(storage: DurableObjectStorage, listener: Storage
   listeners.set(storage, listener)
 }
 
-/**
- * Call this on every write. Once the object is registered for backups, further calls do nothing.
- */
+/** Call this on every write. It records the format and registers the object for backups, once. */
 export function markStored(storage: DurableObjectStorage): void {
+  recordFormat(storage)
   listeners.get(storage)?.onWrite()
 }
 
@@ -28,3 +29,17 @@ export function deleteEverything(storage: DurableObjectStorage): Promise<void> {
 
 /** Holds the id of an object's last restore. Backups leave out keys with this prefix. */
 export const RESTORE_KEY = '_recovery_restore'
+
+const blankChecks = new WeakMap<DurableObjectStorage, () => boolean>()
+
+/**
+ * An object is *blank* while it holds only what a mere visit has written, so a restore may replace
+ * it. An object that can be in this state passes a function that recognizes it.
+ */
+export function setBlankCheck(storage: DurableObjectStorage, check: () => boolean): void {
+  blankChecks.set(storage, check)
+}
+
+export function isBlank(storage: DurableObjectStorage): boolean {
+  return blankChecks.get(storage)?.() ?? false
+}

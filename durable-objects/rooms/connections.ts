@@ -72,7 +72,6 @@ export class Connections implements MemberDirectory {
     this.rows = new MemberRows(ctx, new Budget(env, Date.now, logFailure))
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
-      bindingForBans: 'ROOMS',
       version: RECORD_VERSION,
       restore: (attachment, socket) => this.#restore(attachment, socket),
       store,

@@ -308,7 +308,7 @@ export class SignalingRoom extends RoomServer<Settings> {
     this.#batcher.end()
 
     if (input.kind === 'message' || input.kind === 'text') {
-      this.#reportConduct(input.from.peer, effects)
+      this.#reportConduct(input.from, effects)
     }
 
     this.#notifyObservers(effects, nowMs)
@@ -501,16 +501,17 @@ export class SignalingRoom extends RoomServer<Settings> {
   }
 
   /** The features that ban peers judge a member's message by the effects that it has had. */
-  #reportConduct(peer: Uint8Array, effects: readonly RoomEffect[]): void {
+  #reportConduct(member: Member, effects: readonly RoomEffect[]): void {
     const { guards } = this.sockets.bans
 
     for (const effect of effects) {
-      if (effect.kind === 'drop') {
-        guards.onDropped(peer, effect.reason)
+      // A frame that we cannot decode may come from a page that is newer than this edge.
+      if (effect.kind === 'drop' && effect.reason !== 'malformed') {
+        guards.onDropped(member.peer, effect.reason, this.#connections.payerOf(member))
       }
 
       if (effect.kind === 'remove' && effect.code === 'flooding') {
-        guards.onDropped(peer, effect.code)
+        guards.onDropped(member.peer, effect.code, this.#connections.payerOf(member))
       }
     }
 
@@ -518,7 +519,7 @@ export class SignalingRoom extends RoomServer<Settings> {
       ({ kind }) => kind === 'send' || kind === 'sendAll' || kind === 'drop',
     )
     if (isActive) {
-      guards.onPeerActive(peer)
+      guards.onPeerActive(member.peer)
     }
   }
 
@@ -560,7 +561,7 @@ export class SignalingRoom extends RoomServer<Settings> {
     this.#notifyObservers([{ kind: 'drop', reason, times }], nowMs)
   }
 
-  /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
+  /** A message that no feature understands is no offence, because a newer page may send it. */
   #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
     const decoded = tryDecodeFeatureMessage(message)
     const observer = decoded && this.#observers.get(decoded.feature)
@@ -568,12 +569,9 @@ export class SignalingRoom extends RoomServer<Settings> {
       decoded && observer?.onMemberMessage
         ? observer.onMemberMessage(from, decoded.bytes, nowMs)
         : 'unexpected'
-    if (reason === undefined) {
-      return
+    if (reason !== undefined) {
+      this.#countDrop(reason, 1, nowMs)
     }
-
-    this.#countDrop(reason, 1, nowMs)
-    this.sockets.bans.guards.onDropped(from.peer, reason)
   }
 }
 

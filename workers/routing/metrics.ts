@@ -5,6 +5,7 @@ import type { Next } from 'hono'
 import { routePath } from 'hono/route'
 import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { BreakerTable } from '../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_STATES,
@@ -15,7 +16,7 @@ import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
 import { counters, ensureIsolateStarted } from '../core/metrics/counters.ts'
-import { log } from '../core/metrics/log.ts'
+import { log, logFailure } from '../core/metrics/log.ts'
 import { type Labels, labels, MetricsPage, NO_LABELS } from '../core/metrics/prometheus.ts'
 import {
   createMeter,
@@ -23,7 +24,7 @@ import {
   type RequestMeter,
   type TraceSettings,
 } from '../core/metrics/request-meter.ts'
-import { isUpgrade, wasRefused } from '../core/refusal.ts'
+import { isUpgrade, Unavailable, wasRefused } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import type { Settings } from '../core/settings.ts'
 import { shedder } from '../rate-limit/load-shedding.ts'
@@ -68,7 +69,10 @@ export function getRoutePattern(c: EdgeContext): string {
  * Returns the middleware that measures each request. It replaces the bindings in `c.env`, so that
  * the request's calls to the features' objects are measured too.
  */
-export function meterRequests(features: readonly EdgeFeature[]) {
+export function meterRequests(
+  features: readonly EdgeFeature[],
+  isRehearsal: (c: EdgeContext) => boolean,
+) {
   const classNameByBinding = Object.assign({}, ...features.map((feature) => feature.objects))
   const meterBindings = createBindingMeter(classNameByBinding)
 
@@ -83,7 +87,7 @@ export function meterRequests(features: readonly EdgeFeature[]) {
 
     const meter = createMeter(c.req.raw, settings, Date.now())
     c.set('meter', meter)
-    c.env = meterBindings(c.env, meter)
+    c.env = meterBindings(c.env, { request: c.req.raw, meter, isRehearsal: isRehearsal(c) })
 
     // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
     // request is still counted and releases its resources.
@@ -111,8 +115,13 @@ function recordResponse(
 
   countResponse(c, outcome)
 
-  if (failed) {
+  // A quota has an alert of its own, and the 503 of /health only reports other failures.
+  const quotaProblem = findQuotaProblem(c.error)
+  if (quotaProblem !== undefined) {
+    counters.callLog.recordRefusal({ problem: quotaProblem, atMs: endedAtMs })
+  } else if (failed && route !== '/health') {
     failedRoutes.set(c.req.raw, `${method} ${route}`)
+    counters.callLog.merge({ outcomes: meter.serviceFailures, refusals: [] })
   }
 
   if (failed || meter.trace !== undefined) {
@@ -174,8 +183,9 @@ function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean 
   }
 
   // We refuse a WebSocket by accepting and then closing it, so its status is 101 either way. The
-  // refusal is the edge's fault if a call to an object has failed.
-  const isSocketFailure = failure !== undefined && wasRefused(c.res)
+  // refusal is the edge's fault if a call to an object has failed, or was skipped by its breaker.
+  const hasCallFailed = failure !== undefined || c.error instanceof Unavailable
+  const isSocketFailure = hasCallFailed && wasRefused(c.res)
   return status >= 500 || isSocketFailure
 }
 
@@ -235,7 +245,8 @@ async function serveMetrics(c: EdgeContext): Promise<Response> {
 
   if (networks.length > 0) {
     for (const feature of c.get('features')) {
-      await feature.metrics?.(c, page, networks)
+      // During an outage, one feature's failing object must not hide the other metrics.
+      await feature.metrics?.(c, page, networks).catch(logFailure(`metrics of ${feature.name}`))
     }
   }
 

@@ -19,7 +19,7 @@ import {
 } from '../../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
-import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { findBlamedService, type ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import type { RawValuesOf } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -40,6 +40,7 @@ import type { SignedProposal } from '../../../protocol/experimental/agreement/ty
 import { Alarm } from '../../core/alarm.ts'
 import type { Refusal } from '../../core/feature.ts'
 import { logFailure } from '../../core/log-failure.ts'
+import { reportQuotaRefusal } from '../../core/report-failure.ts'
 import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
 import { SocketObject } from '../../core/sockets/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets/sockets.ts'
@@ -170,10 +171,11 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
     const handled = frames.run(() => this.#enqueueFrame(socket, new Uint8Array(message)))
     return handled.catch((error) => {
-      if (isLedgerFailure(error)) {
+      if (findBlamedService(error) !== undefined) {
         logFailure('a write to an agreement could not be paid for', error)
         this.sockets.close(socket, PLEASE_RECONNECT)
       } else if (findQuotaProblem(error) !== undefined) {
+        reportQuotaRefusal(this.env, error)
         this.sockets.close(socket, 'quota')
       } else {
         throw error

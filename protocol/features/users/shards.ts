@@ -33,6 +33,11 @@ interface UserService {
    * Resolves to the number of objects that could not be reached.
    */
   recheckSockets(userId: string): Promise<number>
+  /**
+   * Brings a ban to the recorded objects, and to those that are recorded before the given time.
+   * Resolves to the number of objects that have not confirmed it.
+   */
+  announceBan(userId: string, knownEverywhereAtMs: number): Promise<number>
 }
 
 /** The calls to the shard of a peer id. */
@@ -73,8 +78,11 @@ export interface DirectoryService
 
 // ---- finding a shard ----------------------------------------------------------------------------
 
-/** The number of shards in each network. Changing it would hide the existing entries. */
-const SHARDS = 64
+/**
+ * The number of shards in each network. Changing it would hide the existing entries. Nothing goes
+ * through all shards, and backups learn of one only at its first write, so empty ones cost nothing.
+ */
+export const SHARDS = 1_024
 
 /** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
 function shardName(network: string, key: string): string {

@@ -103,5 +103,5 @@ it('logs a failure of the ledger that its caller does not see', async () => {
   )
 
   expect(await budget.tryToPay(77, { rows: 1, bytes: 1 })).toBe(false)
-  expect(logged).toMatchObject([{ cause: outage }])
+  expect(logged).toEqual([outage])
 })

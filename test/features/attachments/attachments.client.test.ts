@@ -236,7 +236,7 @@ describe('an attachment', () => {
   it('says what to raise if it exceeds the budget, before more than one chunk is sent', async () => {
     const ada = await openClient(edge.url)
     const onProgress = vi.fn()
-    const film = new Blob(Array.from({ length: 40 }, () => photo))
+    const film = new Blob(Array.from({ length: 60 }, () => photo))
 
     await expect(attachments.upload(ada, film, { onProgress })).rejects.toMatchObject({
       code: 'quota',

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { insert, startScene, sync } from '../../features/documents/scene.ts'
+import { crash, insert, startScene, sync } from '../../features/documents/scene.ts'
 import {
   errorCode,
   MINUTE,
@@ -45,6 +45,8 @@ describe.each(Object.entries(FAULTS))("while the object with Bob's account %s", 
   it('others edit his document at full speed, everyone opens it, and his edit is saved later', async () => {
     const { scene, team, ada } = await startScene()
     const bob = await scene.admit('bob', 'write')
+    const phone = team.device('bob', 'phone')
+    await crash(await scene.open(phone))
     const outage = breakNextLedger(team, fault)
 
     await insert(bob, LONG_TEXT)
@@ -56,7 +58,7 @@ describe.each(Object.entries(FAULTS))("while the object with Bob's account %s", 
     expect(team.world.nowMs - startMs).toBeLessThan(2 * SECOND)
 
     expect((await scene.admit('carol', 'read')).text).toContain('Ada')
-    expect((await scene.open(team.device('bob', 'phone'))).text).toContain('Ada')
+    expect((await scene.open(phone)).text).toContain('Ada')
 
     await team.advance(5 * MINUTE)
     expect(outage.failedCalls).toBeLessThan(100)
