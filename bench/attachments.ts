@@ -26,7 +26,7 @@ const TINY_FILE_BYTES = 1_000
 const TRANSFERS_MS_MAX = 60_000
 const GOALS = [{ max: 2.5, relativeTo: BARE }]
 
-/** The default budget would refuse the second file of the day. */
+/** The default allowance would refuse the second file of the day. */
 const SETTINGS = { ALLOWANCE_SCALE: '100' }
 
 export const attachment: Benchmark = {

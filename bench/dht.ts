@@ -209,7 +209,7 @@ export const dhtVisit: Benchmark = {
 
 // ---- the edge -----------------------------------------------------------------------------------
 
-/** All runs together stay within the daily budget of one address. */
+/** All runs together stay within the daily allowance of one address. */
 const RECORDS_PER_RUN = 100
 
 async function measureCpu(store: Store & { readonly pid: number }) {

@@ -1,7 +1,7 @@
 // Makes requests from this Node process look as if they came from separate visitors on the
 // internet.
 //
-// The edge exempts loopback addresses from its rate limits and budgets, so plain local requests
+// The edge exempts loopback addresses from its rate limits and allowances, so plain local requests
 // would skip work that every deployed edge does. Cloudflare passes the visitor's address in the
 // CF-Connecting-IP header, so this module adds that header to the requests of `fetch` and
 // `WebSocket`. The client itself runs unchanged.

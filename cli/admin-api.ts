@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { outOfQuota } from '../client/core/doctor/request.ts'
 import { createToken } from '../client/core/login/create-token.ts'
 import { unlessThrown } from '../protocol/core/base/formats/parsing.ts'
-import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../protocol/core/edge/allowance/quota.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 import { CommandError } from './terminal.ts'
 

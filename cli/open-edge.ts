@@ -10,7 +10,7 @@ import { CommandError, say } from './terminal.ts'
 
 export const OPEN_EDGE_WARNING =
   'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can ' +
-  'join its rooms, store mail and documents on it, and use up its daily budgets.'
+  'join its rooms, store mail and documents on it, and run up its bill.'
 
 /** What the commands say about an open edge that uses Cloudflare's TURN service. */
 export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`

@@ -15,7 +15,7 @@ import { inspect, parseArgs } from 'node:util'
 import { openBrowser } from '../bench/browser.ts'
 import { serveSite } from '../bench/site.ts'
 import { withDeadline } from '../protocol/core/base/promises.ts'
-import { untilTomorrowMs } from '../protocol/core/edge/budget/machine.ts'
+import { untilTomorrowMs } from '../protocol/core/edge/allowance/account.ts'
 import { buildEdge } from './build-edge.ts'
 import { Deployment, type Stage } from './cost/deployment.ts'
 import { breakdown, type Result, type Results, sections } from './cost/report.ts'
@@ -73,7 +73,7 @@ async function measure(stage: Stage, name: ScenarioName): Promise<void> {
 async function measureSideBySide(names: readonly ScenarioName[]): Promise<void> {
   // The edges' clocks run ahead at the end, so we leave a wide margin.
   if (untilTomorrowMs(Date.now()) < scenarioMsMax + 3 * PREPARATION_MS_MAX) {
-    throw new Error('The budgets would be reset during this run. Start it after 00:00 UTC.')
+    throw new Error('The allowances would be reset during this run. Start it after 00:00 UTC.')
   }
 
   await buildEdge()

@@ -117,7 +117,7 @@ const SLOW = [
   'dht/{mesh,rendezvous}.client',
   'monitoring/{client-reports,cost,deployment}.client',
   'peer/{hop,peer}.client',
-  'project/{budgets,cloud-edge,errors,handles,recovery,test-edge}.client',
+  'project/{allowances,cloud-edge,errors,handles,recovery,test-edge}.client',
   'topics/{clusters,mesh-access,slow-reader}.client',
 
   // Each of these starts Chromium, and most open many pages.

@@ -1,7 +1,7 @@
 // Wraps the Worker that `npx waypost serve` runs, and does the part of Cloudflare's network that
 // the edge relies on: it tells the Worker who is calling, and whether the call used HTTPS.
 //
-// Rate limits, budgets and the audit log read the client's address from CF-Connecting-IP.
+// Rate limits, allowances and the audit log read the client's address from CF-Connecting-IP.
 // Cloudflare overwrites that header, and so does cli/serve/front-server.ts, with the address of the
 // TCP connection. Forwarding headers count only if that connection comes from a proxy that the
 // operator has declared.
@@ -9,7 +9,7 @@
 // It also drops the connections of refused WebSockets, which workerd would keep open, and receives
 // the command's reports on the disk.
 
-import { DISK_REPORTER } from '../protocol/core/edge/budget/full-disk.ts'
+import { DISK_REPORTER } from '../protocol/core/edge/allowance/full-disk.ts'
 import { isAddressAllowed, parseAddressList } from '../protocol/core/edge/settings/filter-lists.ts'
 import { setDiskNearlyFull } from './core/disk-state.ts'
 import { getRefusedSocket } from './core/refusal.ts'

@@ -1,5 +1,5 @@
 // The bare counterpart of an attachment: a Worker and a Durable Object that store the body of one
-// request in SQLite, and stream it back. They have no access checks, budget or expiry.
+// request in SQLite, and stream it back. They have no access checks, allowance or expiry.
 
 import { DurableObject } from 'cloudflare:workers'
 

@@ -1,10 +1,11 @@
-// Tells the Worker when the disk is nearly full, and when it has space again, because workerd cannot
-// find that out itself. protocol/core/edge/budget/full-disk.ts says what the edge refuses meanwhile.
+// Tells the Worker when the disk is nearly full, and when it has space again, because workerd
+// cannot find that out itself. protocol/core/edge/allowance/full-disk.ts says what the edge refuses
+// meanwhile.
 
 import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import { request } from 'node:http'
-import { DISK_REPORTER } from '../../protocol/core/edge/budget/full-disk.ts'
+import { DISK_REPORTER } from '../../protocol/core/edge/allowance/full-disk.ts'
 import { say } from '../terminal.ts'
 import type { ServeConfig } from './serve-config.ts'
 

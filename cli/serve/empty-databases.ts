@@ -1,6 +1,6 @@
 // workerd creates a database file for every object that is ever opened, even a room that stores
-// nothing, and never removes it. The budgets cannot count these files, so a stranger could fill the
-// disk with them. This file removes them while the server runs.
+// nothing, and never removes it. The allowances cannot count these files, so a stranger could fill
+// the disk with them. This file removes them while the server runs.
 //
 // A file must not be removed while workerd has it open, or the object's next write would be lost.
 // workerd can open a file at any moment and offers no lock against that. So we pause the process

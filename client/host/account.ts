@@ -113,8 +113,8 @@ export async function redeemVoucher(edge: PassIssuer, voucher: string): Promise<
 }
 
 /**
- * Ends all of a user's logins through the login handler alone. It needs no device, token or budget,
- * so a thief has nothing with which to prevent it.
+ * Ends all of a user's logins through the login handler alone. It needs no device, token or
+ * allowance, so a thief has nothing with which to prevent it.
  */
 export async function signOutWithoutClient(auth: Auth): Promise<void> {
   const { endAllLogins } = await loadCode(() => import('../core/login/login-session.ts'))

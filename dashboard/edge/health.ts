@@ -1,6 +1,6 @@
 // Polls /health while the page is visible, to show whether the edge is up.
 
-import { findQuotaProblemInResponse } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../../protocol/core/edge/allowance/quota.ts'
 import { Store } from '../ui/store.ts'
 
 /** `down` means that the edge does not respond. A status with a reason is the edge's own. */

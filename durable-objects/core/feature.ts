@@ -5,7 +5,7 @@
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -149,7 +149,7 @@ export interface ObservedRoom extends SocketHost {
    * saved with the member's socket and survives hibernation. The monitoring feature uses it.
    */
   noteOf(member: Member): string | undefined
-  /** Returns the budget to charge for the member's writes, even just after the member has left. */
+  /** Returns who pays for the member's writes, even just after the member has left. */
   payerOf(member: Member): Payer
   /** The note must be ASCII, and at most 7 KiB long (`NOTE_LENGTH_MAX`). */
   saveNote(member: Member, note: string): void

@@ -5,7 +5,7 @@
 // share a report. Waiting keeps the object awake, and one second of that costs about as much as one
 // report, which is why we do not wait from the start.
 
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
 import {
   METRICS_SERVICE,
   type SourceId,

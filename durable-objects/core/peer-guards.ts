@@ -1,6 +1,6 @@
 // Combines the `PeerGuard` of each enabled feature that can ban peers, such as the blacklist.
 
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { BanRecipient, ConnectedPeer, PeerGuard, Refusal, SocketHost } from './feature.ts'
 

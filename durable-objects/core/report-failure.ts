@@ -1,7 +1,7 @@
 // The Worker never sees what happens on an open socket. So an object that cannot store what a
 // socket has sent tells the metrics service itself, for the verdict on the edge and its alerts.
 
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import { METRICS_SERVICE } from '../../protocol/core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../../protocol/core/edge/service-object.ts'
 import {

@@ -10,7 +10,7 @@ import { parseServiceObjectName } from '../../protocol/core/edge/service-object.
 import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
-import { StoredLedger } from './stored-budget.ts'
+import { StoredLedger } from './stored-ledger.ts'
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 

@@ -6,8 +6,8 @@
 // with storage and an alarm, and forwards its calls to the parent shard. Cloudflare holds back
 // responses until preceding writes are durable, so this class never has to await a write.
 
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { parseShardName, type ShardAddress, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { SHARD_LIMITS, type ShardConfig } from '../../protocol/dht/shard/config.ts'

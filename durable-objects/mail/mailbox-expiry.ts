@@ -4,9 +4,9 @@
 // alarm.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { skipIfOverQuota } from '../../protocol/core/edge/budget/quota.ts'
-import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
+import { isAccount, type Payer } from '../../protocol/core/edge/allowance/payer.ts'
+import type { Payments } from '../../protocol/core/edge/allowance/payments.ts'
+import { skipIfOverQuota } from '../../protocol/core/edge/allowance/quota.ts'
 import { ONE_ROW_COST } from '../../protocol/mail/cost.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
@@ -46,10 +46,10 @@ export class MailboxExpiry {
 
   /**
    * Records that the owner has connected. This postpones the deletion of the mailbox. The write is
-   * charged to the storage budget, so that one address cannot keep any number of mailboxes alive
+   * charged to the allowance, so that one address cannot keep any number of mailboxes alive
    * for free.
    */
-  noteOwnerSeen(budget: Budget, payer: Payer): void {
+  noteOwnerSeen(payments: Payments, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
     if (storedMs !== undefined && isFarEnough(storedMs)) {
       return this.#alarm.noLaterThan(storedMs)
@@ -61,7 +61,7 @@ export class MailboxExpiry {
       return skipIfOverQuota(() => this.#postpone())
     }
 
-    const postponing = budget.tryToPay(payer, ONE_ROW_COST).then((isPaid) => {
+    const postponing = payments.tryToPay(payer, ONE_ROW_COST).then((isPaid) => {
       if (isPaid) {
         skipIfOverQuota(() => this.#postpone())
       }

@@ -9,8 +9,8 @@ import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer, type Payer } from '../../protocol/core/edge/allowance/payer.ts'
+import { Payments } from '../../protocol/core/edge/allowance/payments.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
@@ -69,7 +69,7 @@ export class Connections implements MemberDirectory {
     callbacks: ConnectionCallbacks,
   ) {
     this.#ctx = ctx
-    this.rows = new MemberRows(ctx, new Budget(env, Date.now, logFailure))
+    this.rows = new MemberRows(ctx, new Payments(env, Date.now, logFailure))
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
       version: RECORD_VERSION,

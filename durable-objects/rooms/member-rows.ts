@@ -1,11 +1,11 @@
 // Stores the records of a room's members that have no socket, one row each.
 //
-// Each member pays for its row from its storage budget. A room must keep working when that is used
+// Each member pays for its row from its allowance. A room must keep working when that is used
 // up, or when storage fails. Its memory then still has the records, and only hibernation loses
 // them.
 
-import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
+import type { Payments } from '../../protocol/core/edge/allowance/payments.ts'
 import { type Member, unpackMember } from '../../protocol/rooms/server/member.ts'
 import { logFailure } from '../core/log-failure.ts'
 import { deleteEverything } from '../core/storage-events.ts'
@@ -23,17 +23,17 @@ type Row = [fingerprint: string, record: Uint8Array]
 export class MemberRows {
   readonly #ctx: DurableObjectState
   readonly #storage: DurableObjectStorage
-  readonly #budget: Budget
+  readonly #payments: Payments
   /** By address: the rows that exist, and those whose payment is under way. */
   readonly #stored = new Set<number>()
   readonly #paying = new Map<number, Row>()
   /** An alarm is a write too, so it waits here until there is a row. */
   #alarmAtMs: number | undefined
 
-  constructor(ctx: DurableObjectState, budget: Budget) {
+  constructor(ctx: DurableObjectState, payments: Payments) {
     this.#ctx = ctx
     this.#storage = ctx.storage
-    this.#budget = budget
+    this.#payments = payments
   }
 
   /** Deletes the rows that a deployment has made stale, as it does with sockets. */
@@ -68,7 +68,7 @@ export class MemberRows {
   }
 
   async #payAndWrite(address: number, payer: Payer): Promise<void> {
-    const isPaid = await this.#budget.tryToPay(payer, RECORD_COST)
+    const isPaid = await this.#payments.tryToPay(payer, RECORD_COST)
     const row = this.#paying.get(address)
     this.#paying.delete(address)
 

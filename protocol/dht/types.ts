@@ -17,7 +17,7 @@ export const DHT_REFUSALS = [
   'rate-limited', // Too many requests. `retryAfterMs` says when to retry.
   'busy', // The shard is overloaded.
   'internal', // The edge failed, and the request can be retried.
-  'quota', // The whole edge has exhausted a storage budget or reached a Cloudflare plan limit.
+  'quota', // The writer's allowance is used up, or the edge has reached a Cloudflare limit.
 ] as const
 
 export type DhtRefusal = (typeof DHT_REFUSALS)[number]

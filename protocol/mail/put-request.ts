@@ -73,7 +73,7 @@ export const MAIL_REFUSALS = [
   'blocked', // The owner does not accept mail from strangers.
   'no-such-mailbox', // The owner has never opened this mailbox.
   'internal', // The mailbox failed, and the put can be retried.
-  'quota', // The edge as a whole has exhausted a storage budget or a Cloudflare plan limit.
+  'quota', // The sender's allowance is used up, or the edge has reached a Cloudflare limit.
 ] as const
 export type MailRefusal = (typeof MAIL_REFUSALS)[number]
 

@@ -1,7 +1,8 @@
 // Turns measurements into the generated sections of docs/cost.md and of the pages that quote it.
 
-import { DAILY_ALLOWANCE, LEDGER_OBJECTS } from '../../protocol/core/edge/budget/limits.ts'
+import { DAILY_ALLOWANCE, LEDGER_OBJECTS } from '../../protocol/core/edge/allowance/limits.ts'
 import { FREE_PLAN, type Usage } from '../../protocol/core/testing/ledger.ts'
+import { VISIT_SHARDS } from '../../protocol/features/admin/blacklist/visits.ts'
 import { SHARDS } from '../../protocol/features/users/shards.ts'
 import { sharedIntervalMs } from '../../protocol/rooms/membership/pacing.ts'
 import type { Measurement, Scenario, ScenarioName } from './scenarios.ts'
@@ -61,7 +62,7 @@ export function sections(results: Results, visitMinutes: number): Record<string,
     users: dailyUsers(withUnit('user-hour')),
     meters: meterTable(withUnit('user-hour', 'user', 'hour', 'day')),
     tabs: idleTabs(withUnit('tab-day')),
-    class: `At one address, the budget lasts about ${typingTime(results.class, 1)} for one typist, but ${typingTime(results.class, CLASS_SIZE)} for a class of ${CLASS_SIZE} who each write their own document.`,
+    class: `At one address, the allowance lasts about ${typingTime(results.class, 1)} for one typist, but ${typingTime(results.class, CLASS_SIZE)} for a class of ${CLASS_SIZE} who each write their own document.`,
     typing: typingTable(results.class),
     cursors: cursorTable(),
     load: sharedLoad(ofClosedEdge),
@@ -116,7 +117,9 @@ function summary(results: readonly Result[]): string {
   return table(['App', USERS_TITLE, EACH_MESSAGE.title, PRICE_TITLE], rows)
 }
 
-/** Returns the share of a user's daily rows or bytes that the scenario takes, whichever is larger. */
+/**
+ * Returns the share of a user's daily rows or bytes that the scenario takes, whichever is larger.
+ */
 function allowanceUsed({ meters, units }: Result): string {
   const share = Math.max(
     meters.chargedRows / DAILY_ALLOWANCE.rows,
@@ -187,7 +190,7 @@ function typingTable(result: Result): string {
 
   return [
     `A newcomer's first document is charged about ${roughly(openingRows)} rows, and an hour of typing ${roughly(chargedRows / units)}. An address or a user has ${format(DAILY_ALLOWANCE.rows)} a day.`,
-    table(['Who types, each in their own document', "The day's budget lasts"], rows),
+    table(['Who types, each in their own document', "The day's allowance lasts"], rows),
   ].join('\n\n')
 }
 
@@ -220,6 +223,7 @@ const USERS_AT_ONCE = 1_000_000
 const SHARED_OBJECTS = [
   { title: 'The ledger', label: 'ServiceObject#ledger.', count: LEDGER_OBJECTS },
   { title: 'The directory', label: 'ServiceObject#users.', count: SHARDS },
+  { title: "The index of guests' visits", label: 'ServiceObject#visits.', count: VISIT_SHARDS },
   { title: 'The blacklist', label: 'ServiceObject#blacklist.', count: 1 },
   { title: 'The metrics', label: 'ServiceObject#metrics.', count: 1 },
   { title: 'The backend', label: 'BackendMember.', count: 1 },

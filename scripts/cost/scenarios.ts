@@ -265,7 +265,9 @@ async function typing(deployment: Deployment, users: number): Promise<Measuremen
   return measureVisit(deployment, 'document', users, (tabs) => write(deployment, tabs))
 }
 
-/** Finds out how fast pupils who each write a new document use up the budget of their address. */
+/**
+ * Finds out how fast pupils who each write a new document use up the allowance of their address.
+ */
 async function schoolClass(deployment: Deployment): Promise<Measurement> {
   const tabs: Tab<'document'>[] = []
   for (let pupil = 0; pupil < PUPILS; pupil++) {
@@ -289,7 +291,7 @@ async function schoolClass(deployment: Deployment): Promise<Measurement> {
 }
 
 /**
- * The edge draws from a budget in advance, so only a draw shows that the earlier ones have been
+ * The edge draws from an allowance in advance, so only a draw shows that the earlier ones have been
  * spent. Resolves to the time of the visit's last draw, and to the rows that were charged before it.
  */
 async function watchSpending(deployment: Deployment, openingRows: number) {

@@ -67,7 +67,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   "It reads the operator's settings or the application's arguments.": [
     'client/features/users/recovery-phrase.ts',
-    'protocol/core/edge/budget/limits.ts#readScale',
+    'protocol/core/edge/allowance/limits.ts#readScale',
     'protocol/core/edge/settings/filter-lists.ts',
     'protocol/core/edge/settings/setting-types.ts',
     'protocol/core/identity/peer-id-codec.ts#parsePeerId',
@@ -81,7 +81,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/admission/proof-of-work-solver.ts',
     'protocol/dht/crypto/merkle-tree.ts',
     'protocol/mail/crypto/put-proof.ts',
-    'workers/core/budget.ts',
+    'workers/core/payments.ts',
   ],
   'It picks a part of a value that has already been decoded.': [
     'protocol/features/connections/frames.ts#parseEndpointKey',

@@ -9,7 +9,6 @@ import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { COMPAT_BINDING, compatObjectName } from '../../protocol/core/edge/compat/object-name.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { getPayer } from './budget.ts'
 import { addressTag } from './client-address.ts'
 import type {
   AccessRule,
@@ -21,6 +20,7 @@ import type {
   Routes,
   Stub,
 } from './feature.ts'
+import { getPayer } from './payments.ts'
 import { refuse } from './refusal.ts'
 import * as s from './schema.ts'
 

@@ -5,8 +5,8 @@
 // calls in rounds and feeds the answers back, until every request has its answer.
 
 import type { DhtShard } from '../../durable-objects/dht/index.ts'
-import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import type { Cost } from '../../protocol/core/edge/allowance/account.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
@@ -20,9 +20,9 @@ import {
   type ShardAnswer,
   type ShardRequest,
 } from '../../protocol/dht/types.ts'
-import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace, Stub } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
+import { getPayer, paidWrite } from '../core/payments.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 import { getRequestRegion } from '../routing/region.ts'
 
@@ -39,7 +39,7 @@ const RETRY_AFTER_MS = 1_000
 
 /**
  * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than
- * an exception. Writes are charged to the edge's budget first, and the promise rejects if a quota
+ * an exception. Writes are charged to the caller first, and the promise rejects if a quota
  * is exhausted.
  */
 export function queryShards(
@@ -67,7 +67,7 @@ export async function queryShard(c: EdgeContext, shardRequest: ShardRequest): Pr
   return isFinal ? answer : refusal('internal', RETRY_AFTER_MS)
 }
 
-/** The budget refunds a write only if it has certainly stored nothing. */
+/** A write is refunded only if it has certainly stored nothing. */
 function mayHaveWritten(
   sites: readonly ShardSite[],
   requests: readonly ShardRequest[],
@@ -230,7 +230,7 @@ async function queryClosest(
   return send([request])
 }
 
-// ---- what writes cost the edge's budget, including the deletion of the records when they expire -
+// ---- what writes cost, including the deletion of the records when they expire -------------------
 
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
@@ -250,7 +250,7 @@ const DISK_FACTOR = 1.7
 
 /**
  * Returns the cost of the requests when each record is stored in `copies` regions. Reads are not
- * charged to the budget.
+ * charged to the allowance.
  */
 function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let rows = 0

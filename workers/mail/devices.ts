@@ -14,8 +14,8 @@ import {
   type StoredDevice,
   unremovedDevices,
 } from '../../protocol/mail/mailbox/devices.ts'
-import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
+import { getPayer } from '../core/payments.ts'
 import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../features/users/index.ts'
 import { getFirstMailbox, getMailboxInSlot, getOwner, type MailboxStub } from './mailbox-objects.ts'

@@ -10,9 +10,9 @@ import {
 import type { BatchOutcome } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import { proofOfWorkAudience } from '../bootstrap/passes.ts'
-import { getPayer } from '../core/budget.ts'
 import { addressTag } from '../core/client-address.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { getPayer } from '../core/payments.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {

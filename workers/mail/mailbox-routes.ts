@@ -16,9 +16,9 @@ import {
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
-import { getPayer, pay } from '../core/budget.ts'
 import { hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { getPayer, pay } from '../core/payments.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
@@ -263,7 +263,7 @@ async function storeSubscription(
     return refuseUnknownDevice(c)
   }
 
-  // We charge the storage budget only for subscribing, and include the cost of deleting the
+  // We charge the allowance only for subscribing, and include the cost of deleting the
   // subscription later. The subscription's bytes are covered by the cost of the mailbox, because
   // each subscription replaces the previous one.
   if (subscription !== null) {

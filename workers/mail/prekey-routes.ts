@@ -20,10 +20,10 @@ import {
 } from '../../protocol/mail/crypto/put-proof.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
 import { proofOfWorkAudience } from '../bootstrap/passes.ts'
-import { getPayer, paidWrite } from '../core/budget.ts'
 import { addressTag } from '../core/client-address.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { getPayer, paidWrite } from '../core/payments.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
@@ -214,7 +214,7 @@ async function drawNothing(mailbox: MailboxStub): Promise<PrekeyDrawResult | und
   return (await mailbox.acceptsMail()) ? {} : undefined
 }
 
-/** The sender's storage budget is charged only if it gets a one-time prekey. */
+/** The sender's allowance is charged only if it gets a one-time prekey. */
 function drawAndCharge(c: EdgeContext, mailbox: MailboxStub, proofContext: ProofContext) {
   const draw = async () => mailbox.draw(await readPrekeyDraw(c, proofContext))
   const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) => result?.oneTime !== undefined

@@ -5,7 +5,7 @@ import type { Next } from 'hono'
 import { routePath } from 'hono/route'
 import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import type { BreakerTable } from '../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_STATES,

@@ -6,7 +6,7 @@
 import type { EdgeObject } from '../../durable-objects/core/edge-object.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import {
   type BreakerPermit,
   BreakerTable,

@@ -3,7 +3,7 @@
 
 import type { Hono, MiddlewareHandler, Next } from 'hono'
 import { QUOTA_RETRY_MS } from '../../protocol/core/base/backoff.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import { isNewerDataError, NEWER_DATA_PROBLEM } from '../../protocol/core/edge/newer-data.ts'
 import type { EdgeContext, EdgeHonoEnv, Env } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse, Unavailable } from '../core/refusal.ts'

@@ -27,7 +27,6 @@ import {
 } from '../core/access/authorization.ts'
 import { readPeerCredentials } from '../core/access/credentials.ts'
 import { admitServer } from '../core/access/server-credential.ts'
-import { getPayer } from '../core/budget.ts'
 import { hashAddress } from '../core/client-address.ts'
 import { hashText } from '../core/edge-keys.ts'
 import { findUnlistedNetwork } from '../core/enabled.ts'
@@ -35,6 +34,7 @@ import type { EdgeContext, PeerRule, Route, ThirdPartyRule } from '../core/featu
 import { findBan, findRevocation } from '../core/feature-hooks.ts'
 import { counters } from '../core/metrics/counters.ts'
 import { NO_LABELS } from '../core/metrics/prometheus.ts'
+import { getPayer } from '../core/payments.ts'
 import { type RequestRefusal, refuseWith } from '../core/refusal.ts'
 import { takePeerToken } from '../rate-limit/rate-limit.ts'
 

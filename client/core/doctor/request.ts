@@ -5,13 +5,13 @@ import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import {
   findCloudflareErrorCode,
   findQuotaProblemInResponse,
-} from '../../../protocol/core/edge/budget/quota.ts'
+} from '../../../protocol/core/edge/allowance/quota.ts'
 import type { Platform } from './examination.ts'
 
 export const REQUEST_TIMEOUT_MS = 10_000
 
 export const QUOTA_ADVICE =
-  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise ALLOWANCE_SCALE: see "Budgets" in the Operations guide. Spending limits are in Cloudflare\'s dashboard, under Billing.'
+  'Daily quotas reset at 00:00 UTC. For a limit of Cloudflare, change the plan or the spending limit in its dashboard. For one user’s allowance, raise ALLOWANCE_SCALE.'
 
 export interface Failure {
   /** The edge's error code, or the doctor's own `no-answer` or `not-an-edge`. */

@@ -65,7 +65,7 @@ export interface Attachments {
    * Encrypts a file and stores it at the edge, where it expires like mail. Resolves to its
    * reference once the edge has all of it.
    *
-   * @throws {WaypostError} `quota` if the budget of attachments cannot cover the file, `too-large`
+   * @throws {WaypostError} `quota` if the daily allowance cannot cover the file, `too-large`
    * above 256 MiB, `not-allowed` if the token lacks the right `mail`, or `edge-unreachable` if this
    * device is offline when the upload starts.
    * @example

@@ -151,7 +151,7 @@ export interface SharedDocument extends Handle {
    *   the result is the same copy.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
-   * `quota` if the budget of attachments cannot cover the file, `too-large` above 256 MiB, or
+   * `quota` if the daily allowance cannot cover the file, `too-large` above 256 MiB, or
    * `edge-unreachable` or `timeout` if the edge is out of reach and the file cannot wait on this
    * device. That needs a persistent identity, and a file of at most 64 MiB. On a full disk, the
    * code is `storage-failed`.

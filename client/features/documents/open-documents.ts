@@ -442,7 +442,7 @@ async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise
     return false
   }
 
-  // Undeleting is a write, which cannot succeed without a budget.
+  // Undeleting is a write, which cannot succeed without an allowance.
   const finalProblems = [...ACCESS_PROBLEMS, 'unverified', ...(wantsUndelete ? ['quota'] : [])]
 
   const hasAnswer = () => {

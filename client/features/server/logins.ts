@@ -75,7 +75,7 @@ export interface LoginCalls {
    * password, for example. It takes up to a second, so that a login that you begin afterwards is
    * later even if its `loggedInAt` has only whole seconds.
    *
-   * Each call also lets the user write 1,500 rows for a recovery, even if all budgets are used up.
+   * Each call also refills the user's reserve for a recovery, which has 1,500 rows by default.
    * So limit how often a user can make your server call it.
    *
    * @throws {WaypostError} `unsupported` if you do not pass `loggedInAt` to `authorize`.

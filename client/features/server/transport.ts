@@ -36,7 +36,7 @@ export interface BackendOptions {
   readonly edge?: string | undefined
   /**
    * The network in which all calls act, and to which `authorize` admits the user. Give each of your
-   * customers its own, because networks share no users, data or budgets. Default: 'default'.
+   * customers its own, because networks share no users or data. Default: 'default'.
    */
   readonly network?: string | undefined
 }

@@ -143,7 +143,7 @@ async function checkMayReplace(host: FeatureHost): Promise<{ readonly hasDirecto
   const users = getUsers(host.waypost)
 
   // Entering this device in the directory may have failed earlier, if a stolen device had used up
-  // the user's storage budget. Beginning the replacement has granted some more, so we try again.
+  // the user's allowance. Beginning the replacement has granted some more, so we try again.
   if (getAccount(host).hasToken) {
     await users.enrolUnlessListed()
   }

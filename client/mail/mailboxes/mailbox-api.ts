@@ -11,7 +11,7 @@ import { hasErrorCode, type WaypostError } from '../../../protocol/core/base/err
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../../../protocol/core/edge/allowance/quota.ts'
 import { parseEdgeError } from '../../../protocol/core/edge/error-response.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import { isPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'

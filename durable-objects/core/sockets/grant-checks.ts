@@ -7,7 +7,7 @@
 // check finds this object registered.
 
 import type { Grant, GrantStatus } from '../../../protocol/core/access/grant.ts'
-import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from '../edge-object.ts'
 import type { GrantQuestion } from '../feature.ts'

@@ -16,7 +16,7 @@ import { admissionFingerprint } from '../../../protocol/core/admission/fingerpri
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { type Rate, RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
-import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import {
   getSocketsPerAddressMax,
   type SocketLimitSettings,

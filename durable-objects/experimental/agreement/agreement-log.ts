@@ -11,14 +11,13 @@ import { encode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import {
-  Budget,
   type Charge,
-  isLedgerFailure,
   PaymentDue,
-} from '../../../protocol/core/edge/budget/budget.ts'
-import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
-import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
+  Payments,
+} from '../../../protocol/core/edge/allowance/payments.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import { findBlamedService, type ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import type { RawValuesOf } from '../../../protocol/core/edge/settings/setting-types.ts'
@@ -110,9 +109,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** The frames that `#enqueue` sends when the current task ends. */
   readonly #broadcasts: { frame: Uint8Array; to: readonly string[] | undefined }[] = []
 
-  // The room and the storage budget, which are in other objects
+  // The room and the ledger, which are in other objects
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
-  readonly #budget = new Budget(this.env, Date.now, logFailure)
+  readonly #payments = new Payments(this.env, Date.now, logFailure)
 
   /** Answers GET /health. */
   probe(): number {
@@ -124,7 +123,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     // The first caller pays for the storage that a new agreement needs.
     if (this.#store.isEmpty) {
-      await this.#budget.pay(fromStoredPayer(upgrade.caller), NEW_AGREEMENT_COST)
+      await this.#payments.pay(fromStoredPayer(upgrade.caller), NEW_AGREEMENT_COST)
     }
 
     return this.#enqueue(async (log) => {
@@ -249,7 +248,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   #enqueueFrame(socket: WebSocket, bytes: Uint8Array): Promise<void> {
-    return this.#budget.runCharged((charge) =>
+    return this.#payments.runCharged((charge) =>
       this.#enqueue((log) => this.#receive(log, socket, bytes, charge)),
     )
   }
@@ -269,7 +268,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     this.#log = await StoredLog.open({
       store: this.#store,
       name: this.#name,
-      budget: this.#budget,
+      payments: this.#payments,
       broadcast: (frame, to) => this.#broadcasts.push({ frame, to }),
       onDecision: (proposal) => this.#applyBan(proposal),
       transaction: (work) => this.#transaction(work),

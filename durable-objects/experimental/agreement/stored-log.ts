@@ -1,6 +1,6 @@
 // Runs the log of one agreement, which is a numbered sequence of decisions that its members make by
 // voting. agreement-log.ts passes in the peers' frames. This class verifies them, charges them to
-// the storage budget, and performs what the state machine
+// the allowance, and performs what the state machine
 // (protocol/experimental/agreement/log/machine.ts) makes of them. The platform holds back outgoing
 // messages until earlier writes are on disk, so any decision that a client receives has been
 // stored.
@@ -9,8 +9,8 @@
 // agreement, and the *ledger* is the state that the decisions since then have produced. The edge
 // puts a proposal to the vote by signing an *offer*, which is a ballot that names it.
 
-import type { Budget, Charge } from '../../../protocol/core/edge/budget/budget.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
+import type { Charge, Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import { costOfFounding, costOfMessage } from '../../../protocol/experimental/agreement/cost.ts'
 import {
   checkMessage,
@@ -40,7 +40,7 @@ export interface LogOwner {
   readonly store: LogStore
   /** The object's name, made of the network and the room. */
   readonly name: string
-  readonly budget: Budget
+  readonly payments: Payments
   /** Sends the frame to these peers, or else to all. */
   broadcast(frame: Uint8Array, to?: readonly string[]): void
   onDecision(proposal: SignedProposal): void
@@ -175,7 +175,7 @@ export class StoredLog {
 
     // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
     if (cost !== undefined && !effects.some(addsToStorage)) {
-      this.#owner.budget.refund(payer, cost)
+      this.#owner.payments.refund(payer, cost)
     }
 
     return { kind: 'done' }

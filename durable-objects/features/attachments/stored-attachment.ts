@@ -8,9 +8,9 @@
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { SerialQueue, sharePending } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
-import { plus } from '../../../protocol/core/edge/budget/machine.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import { plus } from '../../../protocol/core/edge/allowance/account.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
+import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import {
   chunkCost,
@@ -48,7 +48,7 @@ const chunkKey = (index: number) => `chunk/${index}`
 
 export class StoredAttachment implements AttachmentService {
   readonly #storage: DurableObjectStorage
-  readonly #budget: Budget
+  readonly #payments: Payments
   readonly #index: Remote<AttachmentIndexService>
   readonly #name: string
   /**
@@ -66,7 +66,7 @@ export class StoredAttachment implements AttachmentService {
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
     this.#storage = ctx.storage
-    this.#budget = new Budget(env, Date.now)
+    this.#payments = new Payments(env, Date.now)
     this.#index = getAttachmentIndex(env, networkOfRoom(name), indexPartOf(name))
     this.#name = name
   }
@@ -79,7 +79,7 @@ export class StoredAttachment implements AttachmentService {
 
   async checkAllowance(payer: Payer, fileBytes: number): Promise<void> {
     if (this.#header === undefined) {
-      await this.#budget.payForUpload(payer, uploadCost(fileBytes), undefined)
+      await this.#payments.payForUpload(payer, uploadCost(fileBytes), undefined)
     }
   }
 
@@ -157,10 +157,10 @@ export class StoredAttachment implements AttachmentService {
     const cost = chunkCost(size, index)
     const isFirstChunk = this.#header === undefined
     if (isFirstChunk) {
-      await this.#budget.payForUpload(payer, uploadCost(size), plus(NEW_FILE_COST, cost))
+      await this.#payments.payForUpload(payer, uploadCost(size), plus(NEW_FILE_COST, cost))
       await this.#index.add(this.#name, { userId, size, uploadedAtMs: Date.now() })
     } else {
-      await sharePending(this.#paying, index, () => this.#budget.payForUpload(payer, cost, cost))
+      await sharePending(this.#paying, index, () => this.#payments.payForUpload(payer, cost, cost))
     }
 
     // Meanwhile the upload may have been deleted, or a repeat of this chunk may have been stored.

@@ -1,10 +1,10 @@
-// Calculates what a change to a document's ACL costs in its writer's storage budget.
+// Calculates what a change to a document's ACL costs in its writer's allowance.
 //
-// An admin must be able to remove a member and rotate the keys even if the budget is used up. So
+// An admin must be able to remove a member and rotate the keys even if the allowance is used up. So
 // each entry that adds a slot pays in advance for one `remove`.
 
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import type { Cost } from '../../../protocol/core/edge/budget/machine.ts'
+import type { Cost } from '../../../protocol/core/edge/allowance/account.ts'
 import type {
   AclChange,
   AclSlot,
@@ -31,7 +31,7 @@ const REMOVAL_BYTES = SIZES.signature + 256
 
 /**
  * The ACL entries with which users lock out a thief, or undo what the thief has done. They may
- * be paid from a reserve, so that they still work when the normal storage budget is used up.
+ * be paid from a reserve, so that they still work when the normal allowance is used up.
  */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
 

@@ -8,7 +8,7 @@
 import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SECOND_MS } from '../../../protocol/core/base/units.ts'
-import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import type { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
 import {
   type DocumentChange,
@@ -44,7 +44,7 @@ export interface WebhookSettings {
 interface Options extends Pick<DocumentChange, 'network' | 'room'> {
   readonly ctx: DurableObjectState
   readonly alarm: Alarm
-  readonly budget: Budget
+  readonly payments: Payments
   readonly url: string
   readonly secret: string | undefined
 }
@@ -53,7 +53,7 @@ interface Options extends Pick<DocumentChange, 'network' | 'room'> {
 export function createChangeWebhook(
   ctx: DurableObjectState,
   { DOCUMENT_WEBHOOK_URL: url, TOKEN_SECRET: secret }: WebhookSettings,
-  parts: Pick<Options, 'alarm' | 'budget'>,
+  parts: Pick<Options, 'alarm' | 'payments'>,
 ): ChangeWebhook | undefined {
   // See `logObjectName` in workers/features/documents/logs.ts. Only the room can contain slashes.
   const [network = '', _documentId, ...roomParts] = (ctx.id.name ?? '').split('/')
@@ -75,7 +75,7 @@ class ChangeWebhook {
 
   /** Call this as soon as an entry is stored, so that both writes are committed together. */
   recordEntry(client: LogClient, entry: LogEntry, acl: DocumentAcl): void {
-    const { ctx, budget, secret } = this.#options
+    const { ctx, payments, secret } = this.#options
     const change = describeChange(client, entry, acl)
     if (change === undefined) {
       return
@@ -86,10 +86,11 @@ class ChangeWebhook {
       return
     }
 
-    // The writer pays afterwards, because a stored edit must be reported whatever the budget says.
+    // The writer pays afterwards, because a stored edit must be reported whatever the allowance
+    // says.
     const effects = this.#dispatch({ kind: 'changed', change })
     if (effects.length > 0) {
-      ctx.waitUntil(budget.tryToPay(client.payer(), CALL_COST))
+      ctx.waitUntil(payments.tryToPay(client.payer(), CALL_COST))
     }
   }
 

@@ -7,7 +7,7 @@
 import { firstIndex } from '../../../protocol/core/base/containers/collections.ts'
 import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import type { Cost } from '../../../protocol/core/edge/budget/machine.ts'
+import type { Cost } from '../../../protocol/core/edge/allowance/account.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
 import type { AclChange, AclSlot } from '../../../protocol/features/documents/acl-slot.ts'
 import {
@@ -74,7 +74,9 @@ type BlobKind = 'largeEdit' | 'checkpoint'
 
 const NO_CHECKPOINT: Checkpoint = { ...LOG_START, total: 0, entry: NO_BYTES, length: 0, atMs: 0 }
 
-/** The budget counts writes of rows: one to insert a row, and one to delete or shrink it later. */
+/**
+ * The allowance counts writes of rows: one to insert a row, and one to delete or shrink it later.
+ */
 export const WRITES_PER_ROW = 2
 
 /** An ACL entry's `version` is the one that it builds on, and so the index of its row. */
@@ -430,7 +432,7 @@ export function storedBytes(entries: readonly LogEntry[]): number {
   }, 0)
 }
 
-/** Returns what a writer's budget is charged for these entries and the parts of their blobs. */
+/** Returns what a writer's allowance is charged for these entries and the parts of their blobs. */
 export function storageCost(entries: readonly LogEntry[], partCount = 0): Cost {
   return { rows: WRITES_PER_ROW * (entries.length + partCount), bytes: storedBytes(entries) }
 }

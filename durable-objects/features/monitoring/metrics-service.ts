@@ -11,8 +11,8 @@ import {
   readScale,
   type ScaleSettings,
   UNATTRIBUTED_PAYER,
-} from '../../../protocol/core/edge/budget/limits.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+} from '../../../protocol/core/edge/allowance/limits.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import {
   addMetrics,
   type Metrics,

@@ -6,7 +6,7 @@ import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type {
   BackendHost,
@@ -29,7 +29,7 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
       safeguard: this.#createSafeguard(),
       // This id changes whenever the object is restored from a backup.
       restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
-      runCharged: (task) => new Budget(this.env, Date.now).runCharged(task),
+      runCharged: (task) => new Payments(this.env, Date.now).runCharged(task),
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
   )

@@ -9,8 +9,8 @@ import { type PassSecrets, passSecret } from '../../../protocol/core/admission/p
 import { lazy, SerialQueue, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { FULL_BUCKET } from '../../../protocol/core/base/token-bucket.ts'
 import { type Ed25519Key, nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
-import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
-import { skipIfOverQuota } from '../../../protocol/core/edge/budget/quota.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
+import { skipIfOverQuota } from '../../../protocol/core/edge/allowance/quota.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import {

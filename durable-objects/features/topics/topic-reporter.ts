@@ -2,8 +2,8 @@
 // reports. It calls `observe` while it is handling other events, so reporting never wakes it.
 
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
-import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/allowance/limits.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import type { TopicAddress } from '../../../protocol/features/topics/address.ts'
 import type { Relay } from '../../../protocol/features/topics/relay/machine.ts'
 import { hasDrifted } from '../../../protocol/features/topics/relay/tree.ts'

@@ -2,7 +2,7 @@
 // The Worker therefore adds that information to the URL which it forwards (`setSocketCaller`), and
 // the object reads it from there (`getSocketCaller`).
 
-import { type Payer, type StoredPayer, toStoredPayer } from '../edge/budget/payer.ts'
+import { type Payer, type StoredPayer, toStoredPayer } from '../edge/allowance/payer.ts'
 import type { Grant } from './grant.ts'
 
 export interface SocketCaller extends StoredPayer {

@@ -2,7 +2,7 @@
 // The response may also come from something in front of the edge, such as Cloudflare or a proxy.
 
 import { type ErrorCode, WaypostError } from '../base/errors.ts'
-import { findQuotaProblemInResponse } from './budget/quota.ts'
+import { findQuotaProblemInResponse } from './allowance/quota.ts'
 import { refusalError } from './refusal-error.ts'
 
 /** The fields of a `URL` that error messages use. */

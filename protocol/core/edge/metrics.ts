@@ -3,7 +3,7 @@
 // core so that any feature can report without depending on the monitoring feature, which hosts the
 // service.
 
-import type { Payer } from './budget/payer.ts'
+import type { Payer } from './allowance/payer.ts'
 
 /**
  * Metric values keyed by name. A name is a kind, optionally followed by a space and a label:

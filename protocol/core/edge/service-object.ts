@@ -3,7 +3,7 @@
 // classes. Each object of that class hosts one service, which is determined by the object's name.
 
 import { hash } from '../base/rendezvous-hash.ts'
-import { findQuotaProblem } from './budget/quota.ts'
+import { findQuotaProblem } from './allowance/quota.ts'
 
 export interface ServiceStub {
   run(method: string, args: readonly unknown[]): Promise<unknown>

@@ -11,7 +11,7 @@
 // 4. Evidence expires by its age, so nothing here needs a timer.
 
 import { BoundedMap } from '../base/containers/bounded-map.ts'
-import { findQuotaProblem } from './budget/quota.ts'
+import { findQuotaProblem } from './allowance/quota.ts'
 
 /** How long an outcome counts. This covers two probes of an open circuit breaker. */
 export const EVIDENCE_LIFETIME_MS = 90_000
@@ -104,8 +104,7 @@ export interface VerdictService {
 }
 
 /** Any other quota stops everybody: the plan, a spending limit, or a full disk. */
-export const isAllowance = (problem: string) =>
-  problem.startsWith('the daily allowance of')
+export const isAllowance = (problem: string) => problem.startsWith('the daily allowance of')
 
 /** How the platform, or the object itself, ends an object that its users have overloaded. */
 const OVERLOAD = /overloaded|exceeded|too many unread bytes|connection lost/i

@@ -1,11 +1,11 @@
-// Estimates what an agreement costs to store, so that the edge can charge it to its storage budget.
+// Estimates what an agreement costs to store, so that the edge can charge it to an allowance.
 //
 // An agreement is a log of decisions, each of which sets a key to a value. A member proposes a
 // decision, and the members vote on it. The proposal is charged for the whole decision up front, so
-// the votes that follow never have to draw on the budget.
+// the votes that follow never have to draw on the allowance.
 
 import { SIZES } from '../../core/crypto/suite.ts'
-import type { Cost } from '../../core/edge/budget/machine.ts'
+import type { Cost } from '../../core/edge/allowance/account.ts'
 import type { Epoch } from './epoch.ts'
 import type { Message } from './types.ts'
 

@@ -1,6 +1,6 @@
 // What an upload costs of its payer's daily allowance, including the file's later deletion.
 
-import { ACCOUNT_ROW, type Cost, plus } from '../../core/edge/budget/machine.ts'
+import { ACCOUNT_ROW, type Cost, plus } from '../../core/edge/allowance/account.ts'
 import { chunkIndexes, sealedLength } from './limits.ts'
 
 /**

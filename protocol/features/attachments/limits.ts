@@ -6,8 +6,8 @@ import { SIZES } from '../../core/crypto/suite.ts'
 /** Each chunk is one request and one stored row, so a photo of 3 MB takes six requests. */
 export const CHUNK_BYTES = 512 * KIB
 /**
- * Maximum size of an attachment, whatever the budget. Each one is a Durable Object, which a backup
- * restores in a single transaction. A larger file is rejected with `too-large`.
+ * Maximum size of an attachment, whatever the allowance. Each one is a Durable Object, which a
+ * backup restores in a single transaction. A larger file is rejected with `too-large`.
  */
 export const ATTACHMENT_BYTES_MAX = 256 * MIB
 /** A download that returns a whole file refuses a larger one, unless it is given `maxBytes`. */

@@ -2,7 +2,7 @@
 // the other lists the files of each network. Both run in `ServiceObject`, the Durable Object
 // class that features share, so attachments need no class of their own.
 
-import type { Payer } from '../../core/edge/budget/payer.ts'
+import type { Payer } from '../../core/edge/allowance/payer.ts'
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import type { AttachmentAddress } from './reference.ts'
 

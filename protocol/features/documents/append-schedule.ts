@@ -15,7 +15,7 @@
 //   *adopts* it, because its own edits may depend on it.
 //
 // A writer also *repairs* a checkpoint from which a dishonest writer has left content out, by
-// appending that content again. Each entry counts against its writer's storage budget, which others
+// appending that content again. Each entry counts against its writer's allowance, which others
 // could use up in these three ways. So each has a daily allowance.
 
 import { DAY_MS, KIB, MIB, NEVER } from '../../core/base/units.ts'

@@ -110,7 +110,7 @@ export const RESULTS = [
   /** The entry or the document would exceed its maximum size. */
   'too-large',
   'not-allowed',
-  /** The edge has exhausted one of its storage budgets. */
+  /** The writer's allowance is used up, or the edge has reached a Cloudflare limit. */
   'quota',
 ] as const
 export type RequestResult = (typeof RESULTS)[number]

@@ -974,7 +974,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   /**
    * An edit has reached us outside of the log. We may have to adopt it, which uses up our storage
-   * budget. Returns when to do so, or undefined to ignore the edit until it arrives in the log.
+   * allowance. Returns when to do so, or undefined to ignore the edit until it arrives in the log.
    */
   judgeUnloggedEdit(
     update: Uint8Array,

@@ -168,7 +168,8 @@ export function listVerdictAlerts({ parts }: Verdict, { refusals }: Evidence): R
 
 export function createQuotaAlert(problem: string): Required<RaisedAlert> {
   if (isAllowance(problem)) {
-    const text = 'A write was refused for the daily allowance of a user or address. Other users are not affected. If ordinary use of your app needs more, raise ALLOWANCE_SCALE.'
+    const text =
+      'A write was refused for the daily allowance of a user or address. Other users are not affected. If ordinary use of your app needs more, raise ALLOWANCE_SCALE.'
     return { name: 'quota', subject: 'allowance', text, forMs: QUOTA_HOLD_MS }
   }
 

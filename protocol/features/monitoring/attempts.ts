@@ -4,7 +4,7 @@
 // these at both ends belong to the same pair. Clients can lie, so their reports count as votes:
 // each address prefix has one vote per pair, whichever end of the attempt it was on.
 
-import type { Payer } from '../../core/edge/budget/payer.ts'
+import type { Payer } from '../../core/edge/allowance/payer.ts'
 import type { NatType } from '../../core/webrtc/paths/nat.ts'
 
 /**
@@ -40,7 +40,7 @@ export interface AttemptEnd {
 export interface Attempt {
   readonly ends: readonly [AttemptEnd, AttemptEnd]
   readonly opened: boolean
-  /** The party whose share of the edge's storage budget is charged for this report. */
+  /** The party that is charged for this report. */
   readonly payer: Payer
 }
 

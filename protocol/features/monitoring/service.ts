@@ -1,7 +1,7 @@
 // The Worker's interface to the metrics service. Objects report to it through `SourceService`
 // (protocol/core/edge/metrics.ts).
 
-import type { Payer } from '../../core/edge/budget/payer.ts'
+import type { Payer } from '../../core/edge/allowance/payer.ts'
 import { METRICS_SERVICE, type Metrics } from '../../core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import type { Evidence, VerdictService } from '../../core/edge/verdict.ts'

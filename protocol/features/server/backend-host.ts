@@ -3,7 +3,7 @@
 // file.
 
 import { optionalSecret } from '../../core/admission/keys.ts'
-import type { Budget } from '../../core/edge/budget/budget.ts'
+import type { Payments } from '../../core/edge/allowance/payments.ts'
 import { integer, type RawValuesOf, secret } from '../../core/edge/settings/setting-types.ts'
 
 export const BACKEND_SETTINGS = {
@@ -27,7 +27,7 @@ export interface BackendHost {
   /** Changes whenever the store is restored from a backup. */
   readonly restoreId: string
   /** Runs a task that charges a user. Rejects with a quota error if their allowance is used up. */
-  runCharged: Budget['runCharged']
+  runCharged: Payments['runCharged']
   /** Sets the time of the next call of `JobRunner.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
 }

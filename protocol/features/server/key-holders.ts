@@ -5,7 +5,7 @@
 // document's member list, so one user must not be able to cause many. Each rotation therefore adds
 // to the user's debt in that room, which the passing of time pays off. Too much debt first delays
 // the rotations that can wait, and then the user's next key. Across rooms, the limit is the user's
-// daily storage budget, which is charged when the user asks for the next key.
+// daily allowance, which is charged when the user asks for the next key.
 //
 // A rotation that the application's server has asked for costs the user nothing.
 

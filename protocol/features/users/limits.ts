@@ -15,7 +15,7 @@ export const TOKEN_FRESH_MS = 300_000
 export const ENTRY_CACHE_MS = 10_000
 
 /**
- * Part of a user's storage budget is reserved for recovering from a theft. For this long after a
+ * Part of a user's allowance is reserved for recovering from a theft. For this long after a
  * replacement, all of the user's writes may use it, so that the new identity can set itself up.
  */
 export const RESERVE_AFTER_REPLACEMENT_MS = 600_000

@@ -89,7 +89,7 @@ const ACK_RETRY_MAX_MS = HOUR_MS
 
 /**
  * We pay for acknowledgements, so one account gets at most 488 a day, which is two fifths of a
- * default budget. They are cumulative, so one that has to wait covers all messages until then.
+ * default allowance. They are cumulative, so one that has to wait covers all messages until then.
  */
 const ACK_RATE: Rate = { burst: 200, perSecond: 1_000 / (5 * MINUTE_MS) }
 

@@ -98,7 +98,7 @@ describe('during an outage of the edge', () => {
   })
 })
 
-it('rejects with `quota` once the budget is spent, and a visitor finds all earlier puts', async () => {
+it('rejects with `quota` once the allowance is spent, and a visitor finds all earlier puts', async () => {
   const { team, ada } = await startNeighbours({ ALLOWANCE_SCALE: '0.01' })
 
   const cids: string[] = []

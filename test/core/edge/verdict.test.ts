@@ -93,13 +93,13 @@ it('forgets failures that have stopped', () => {
 it('judges each service by its own objects', () => {
   const inService = (service: string, outcomes: Outcome[]) =>
     outcomes.map((outcome): Outcome => ({ ...outcome, part: 'services', service }))
-  const broken = inService('budget', BROKEN)
+  const broken = inService('allowance', BROKEN)
 
   expect(
     judgeAfter([
       ...broken,
       ...inService(
-        'budget',
+        'allowance',
         several(9, (name) => works(name)),
       ),
     ]).status,
@@ -112,7 +112,7 @@ it('judges each service by its own objects', () => {
         several(9, (name) => works(name)),
       ),
     ]).reason,
-  ).toBe('budget objects are failing with exceptions (1 of 1 recently used)')
+  ).toBe('allowance objects are failing with exceptions (1 of 1 recently used)')
 })
 
 it.each([

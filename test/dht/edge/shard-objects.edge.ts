@@ -2,7 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import type { DhtShard } from '../../../durable-objects/dht/dht-shard.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { shardObjectName } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 

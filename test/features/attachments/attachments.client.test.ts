@@ -233,7 +233,7 @@ describe('an attachment', () => {
     expect(await storedBytesAt(edge)).toBe(before)
   })
 
-  it('says what to raise if it exceeds the budget, before more than one chunk is sent', async () => {
+  it('says what to raise if it exceeds the allowance, before more than one chunk is sent', async () => {
     const ada = await openClient(edge.url)
     const onProgress = vi.fn()
     const film = new Blob(Array.from({ length: 60 }, () => photo))

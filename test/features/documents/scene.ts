@@ -46,8 +46,8 @@ import { Member } from './members.ts'
 /** The name under which Ada creates the document. */
 export const NAME = 'notes'
 
-/** Several attacks upload more than a user's daily budget. */
-const LARGE_BUDGETS = { ALLOWANCE_SCALE: '1000' }
+/** Several attacks upload more than a user's daily allowance. */
+const LARGE_ALLOWANCES = { ALLOWANCE_SCALE: '1000' }
 
 /** Yjs overflows its stack, and may then find its structures inconsistent. */
 const BROKEN_YJS = /Maximum call stack size exceeded|Unexpected case/
@@ -86,7 +86,7 @@ export class Scene {
   readonly #wires = new Map<Device, Wire>()
 
   static async start({ seed = 1, vars, hasLinks = false }: SceneOptions = {}): Promise<Scene> {
-    return new Scene(await startTeam({ seed, vars: { ...LARGE_BUDGETS, ...vars } }), hasLinks)
+    return new Scene(await startTeam({ seed, vars: { ...LARGE_ALLOWANCES, ...vars } }), hasLinks)
   }
 
   private constructor(team: Team, hasLinks: boolean) {

@@ -5,7 +5,7 @@ import { ROTATION_RETRY_MS, RoomKeys } from '../../../client/features/server/mem
 import type { RoomAcl } from '../../../client/features/server/member/room-log.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
+import { type Payer, withReserve } from '../../../protocol/core/edge/allowance/payer.ts'
 import type { GroupRole } from '../../../protocol/features/documents/entry.ts'
 import type { RoomKeyName } from '../../../protocol/features/documents/room-key.ts'
 import {

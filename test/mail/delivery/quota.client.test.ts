@@ -1,4 +1,4 @@
-// Tests mail on a production-like edge that has exhausted its budget and cannot store anything.
+// Tests mail on a production-like edge that has exhausted its allowance and cannot store anything.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -23,18 +23,18 @@ afterAll(async () => {
 
 const open = (identity: string) =>
   openMailPeer(edge.url, { identity: identity.replaceAll(' ', '-'), directory })
-const useUpBudget = () => edge.deploy({ vars: { ALLOWANCE_SCALE: '0.0000001' } })
-const restoreBudget = () => edge.deploy({ vars: { ALLOWANCE_SCALE: null } })
+const useUpAllowance = () => edge.deploy({ vars: { ALLOWANCE_SCALE: '0.0000001' } })
+const restoreAllowance = () => edge.deploy({ vars: { ALLOWANCE_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
-  'receipts that the edge refuses for lack of budget are sent once it has some again (%s)',
+  'receipts that the edge refuses for lack of allowance are sent once it has some again (%s)',
   async (when) => {
-    await restoreBudget()
+    await restoreAllowance()
     const [ada, offline] = [await open(`ada ${when}`), await open(`bob ${when}`)]
     await Promise.all([hasMailbox(ada), hasMailbox(offline)])
     await offline.waypost.close()
     const { id } = await ada.mail.send('first', { to: offline.id })
-    await useUpBudget()
+    await useUpAllowance()
     const put = vi.spyOn(MailboxApi.prototype, 'put')
     let bob = await open(`bob ${when}`)
     await expect.poll(bob.messages).toEqual(['first'])
@@ -44,7 +44,7 @@ it.for(['in the same run', 'after a reload'])(
       await bob.waypost.close()
     }
 
-    await restoreBudget()
+    await restoreAllowance()
 
     if (when === 'after a reload') {
       bob = await open(`bob ${when}`)
@@ -57,13 +57,13 @@ it.for(['in the same run', 'after a reload'])(
   },
 )
 
-it('a new mailbox that is refused because the budget is exhausted reports the cause, and opens later', async () => {
-  await useUpBudget()
+it('a new mailbox that is refused because the allowance is exhausted reports the cause, and opens later', async () => {
+  await useUpAllowance()
   const newcomer = await open('newcomer')
   await expect
     .poll(newcomer.status)
     .toMatchObject({ state: 'connecting', error: expect.stringContaining('quota') })
-  await restoreBudget()
+  await restoreAllowance()
   await hasMailbox(newcomer)
   expect(newcomer.status()?.error).toBeUndefined()
 })

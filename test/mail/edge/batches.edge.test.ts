@@ -3,7 +3,7 @@
 
 import { expect, it, vi } from 'vitest'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { Account } from '../../../protocol/core/edge/budget/machine.ts'
+import { Account } from '../../../protocol/core/edge/allowance/account.ts'
 import { envelopeCost } from '../../../protocol/mail/cost.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
@@ -96,7 +96,7 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
   }))
 
-it('draws exactly the cost of a batch from the budget, and refunds the envelopes that it does not store', () =>
+it('draws exactly the cost of a batch from the allowance, and refunds the envelopes that it does not store', () =>
   deployedWith({ TEST_MAILBOX_MESSAGES_MAX: '4' }, async () => {
     freezeClock()
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]

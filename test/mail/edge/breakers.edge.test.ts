@@ -108,7 +108,9 @@ describe('the circuit breaker for mailboxes', () => {
     const env = { SERVICE_OBJECTS: { getByName: () => brokenObject } }
     const failing = vi
       .spyOn(RelayMailbox.prototype, 'page')
-      .mockImplementation(() => serviceClient<{ draw(): void }>(env, 'budget', '7').draw() as never)
+      .mockImplementation(
+        () => serviceClient<{ draw(): void }>(env, 'allowance', '7').draw() as never,
+      )
 
     for (let i = 0; i < 3 * OBJECT_CALLS_MIN; i++) {
       expect((await reads(owner)).body.error.code).toBe('internal')

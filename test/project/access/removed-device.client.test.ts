@@ -19,7 +19,7 @@ import { waitOutMidnight } from '../../support/time/midnight.ts'
 let edge: TestEdge
 beforeAll(async () => {
   await waitOutMidnight()
-  // Leases last ten minutes. The budgets are small, so that a thief uses one up quickly.
+  // Leases last ten minutes. The allowances are small, so that a thief uses one up quickly.
   const vars = { TOKEN_SECRET, ALLOWANCE_SCALE: '0.1', FEATURES: '*' }
   edge = await startCloudEdge({ vars, cloud: { latencyMs: 0 } })
 }, 90_000)
@@ -81,7 +81,7 @@ it('does not let a removed device delete a document', async () => {
   expect(notes.state).toBe('online')
 })
 
-it('replaces an identity whose budget the thief has used up', async () => {
+it('replaces an identity whose allowance the thief has used up', async () => {
   const { userId, phone, laptop, removePhone } = await stealPhone()
   const bobId = newUser('bob')
   await openUser(edge.url, bobId, 3)

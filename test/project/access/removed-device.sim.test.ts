@@ -309,7 +309,7 @@ it('recovers although the thief fights back at each step', async () => {
   await diary.close()
   const { hall } = await joinWithLink()
 
-  // The thief adds an accomplice, deletes a document, and uses up the budget and the reserve.
+  // The thief adds an accomplice, deletes a document, and uses up the allowance and the reserve.
   const mallory = await team.device('mallory').open()
   await stolen.run(({ members }) => members.add({ userId: 'mallory' }, 'write'))
   const spy = await openCopy(mallory, board.url)

@@ -580,7 +580,7 @@ export const siblings: Rule = (sources) => {
       // A machine's limits are defined in its folder, but any module may import them. So is
       // the name of a payer, which the interface of every service that writes has to mention.
       const other =
-        target === undefined || /\b(limits|budget\/payer)\.ts$/.test(target)
+        target === undefined || /\b(limits|allowance\/payer)\.ts$/.test(target)
           ? undefined
           : folderOf(target)
       if (other === undefined || isWithin(own, other) || isWithin(other, own)) {

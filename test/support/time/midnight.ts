@@ -1,7 +1,7 @@
 // Keeps tests of daily quotas from running across midnight UTC, when those quotas are reset.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { untilTomorrowMs } from '../../../protocol/core/edge/budget/machine.ts'
+import { untilTomorrowMs } from '../../../protocol/core/edge/allowance/account.ts'
 
 /** Longer than such a test takes, and shorter than the timeout of a hook. */
 const MARGIN_MS = 90_000

@@ -6,6 +6,7 @@ import type { Next } from 'hono'
 import { routePath } from 'hono/route'
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import {
   AUDIT_DUPLICATE_WINDOW_MS,
   AUDIT_PAGE_MAX,
@@ -13,7 +14,6 @@ import {
   type AuditDetails,
   type AuditService,
 } from '../../../protocol/core/edge/audit.ts'
-import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { getAddressOrPrefix } from '../client-address.ts'
 import { hashText } from '../edge-keys.ts'

@@ -8,7 +8,7 @@
 // these rules. We follow a reproduction that failed after eight rounds
 // (github.com/danieljvdm/effect-cf/pull/159, 2026-12).
 
-import { type Draw, isGranted } from '../../../protocol/core/edge/budget/machine.ts'
+import { type Draw, isGranted } from '../../../protocol/core/edge/allowance/account.ts'
 import type { PlatformOptions } from '../../../protocol/core/testing/controls.ts'
 import {
   CALL_HEADER,

@@ -13,9 +13,9 @@ import {
   UNKNOWN_ASN,
 } from '../../../protocol/experimental/private/directory.ts'
 import { HOP_USERS_MAX } from '../../../protocol/experimental/private/limits.ts'
-import { paidWrite } from '../../core/budget.ts'
 import { getAddressOrPrefix } from '../../core/client-address.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
+import { paidWrite } from '../../core/payments.ts'
 import * as s from '../../core/schema.ts'
 import { getBody } from '../../routing/validation.ts'
 

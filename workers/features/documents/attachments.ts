@@ -15,8 +15,8 @@ import {
   FILE_COMPLETE_STATUS,
   getAttachment,
 } from '../../../protocol/features/attachments/service.ts'
-import { pay, tryToPay } from '../../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../../core/feature.ts'
+import { pay, tryToPay } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 import {
@@ -42,12 +42,12 @@ const headers = {
 }
 
 const dryRun = s.described(
-  'Ignore the body, and only check that the file fits the budget',
+  'Ignore the body, and only check that the file fits the allowance',
   s.only('1'),
 )
 
 /**
- * What restoring an attachment costs in the storage budget. It covers the rows of its header, alarm
+ * What restoring an attachment costs in the allowance. It covers the rows of its header, alarm
  * and listing, and those of detaching it again later.
  */
 const RESTORE_COST = { rows: 8, bytes: 0 }
@@ -168,7 +168,8 @@ async function detachAttachment(c: EdgeContext): Promise<Response> {
   const id = attachmentId(c)
   await log.detachAttachment(id)
 
-  // A used-up budget must not keep a file queued, so others may then go on seeing `not-uploaded`.
+  // A used-up allowance must not keep a file queued, so others may then go on seeing
+  // `not-uploaded`.
   const wasNeverUploaded = (await log.attachmentStatus(id)) === 'unknown'
   if (wasNeverUploaded && (await tryToPay(c, EARLY_DETACH_COST))) {
     await log.rememberAttachment(id)

@@ -11,8 +11,8 @@
 
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
-import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/budget/limits.ts'
-import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import { UNATTRIBUTED_PAYER } from '../../../protocol/core/edge/allowance/limits.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { addMetric } from '../../../protocol/core/edge/metrics.ts'
 import {
   isLiveView,
@@ -29,10 +29,10 @@ import {
 } from '../../../protocol/features/monitoring/attempts.ts'
 import { addRoundTrip, readMetric } from '../../../protocol/features/monitoring/metrics.ts'
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
-import { getAddressPayer } from '../../core/budget.ts'
 import type { Env, Exchange } from '../../core/feature.ts'
 import { counters, getUnreportedCounts, takeUnreportedCounts } from '../../core/metrics/counters.ts'
 import { logFailure } from '../../core/metrics/log.ts'
+import { getAddressPayer } from '../../core/payments.ts'
 import { wasRefused } from '../../core/refusal.ts'
 import { getFailedRoute } from '../../routing/metrics.ts'
 import { getCfProperties, getRequestRegion } from '../../routing/region.ts'
@@ -119,7 +119,7 @@ function scheduleFlush({ request, response, env, context }: Exchange): void {
   pendingReport = report
 
   const flush = async () => {
-    // The report is charged to the storage budget of whoever made this request. Looking that up
+    // The report is charged to the allowance of whoever made this request. Looking that up
     // fails only if the edge's settings are invalid.
     const payer = await getAddressPayer(request, env).catch(() => UNATTRIBUTED_PAYER)
 

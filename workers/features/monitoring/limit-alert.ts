@@ -4,7 +4,7 @@
 // Isolates can agree on who has sent it only through the cache of their data centre. So the webhook
 // may get several copies, and it gets no notice of the end.
 
-import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import {
   ALERT_REPEAT_MS,
   createNotice,

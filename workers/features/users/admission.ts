@@ -23,7 +23,7 @@ import {
 /**
  * Resolves to a refusal, or to undefined if the caller is admitted. For an admitted user, it leaves
  * two values in the context: `grant`, with which a socket can be checked against later revocations,
- * and `mayUseReserve`, which the storage budget reads.
+ * and `mayUseReserve`, which `getPayer` reads.
  */
 export async function admitUser(
   c: EdgeContext,
@@ -117,7 +117,7 @@ function mustBypassCache(c: EdgeContext, callerId: PeerId): boolean {
 }
 
 /**
- * Whoever stole the old identity may have used up the user's storage budget. The new one must still
+ * Whoever stole the old identity may have used up the user's allowance. The new one must still
  * be able to set itself up, so for a short time it may use a reserve.
  */
 function mayUseReserve(entry: UserEntry | undefined): boolean {

@@ -4,8 +4,8 @@
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { isFresh, type UserEntry } from '../../../protocol/features/users/directory.ts'
 import { mayEndLogin } from '../../../protocol/features/users/logins.ts'
-import { pay } from '../../core/budget.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { pay } from '../../core/payments.ts'
 import { refuse, refuseWith } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 import {
@@ -102,7 +102,7 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   }
 
   // A removal writes to storage. For a listed device, that was paid for when it was added, so a
-  // thief cannot prevent the removal by using up the user's storage budget. Any other pays now.
+  // thief cannot prevent the removal by using up the user's allowance. Any other pays now.
   if (device === undefined) {
     const emptyEntryCost = entryCost(0)
     await pay(c, emptyEntryCost)
@@ -171,8 +171,8 @@ async function lockOut(
   await revokeAccess(c, { userId, reason: 'device-removed', beforeMs: issuedAtMs(c), loginToEnd })
   await deleteFromList(c, deviceId)
 
-  // The stolen device may have used up the user's storage budget or caused a ban, so we refill the
-  // part of the budget that is reserved for recovery, and lift the ban. One token can remove
+  // The stolen device may have used up the user's allowance or caused a ban, so we refill the
+  // part of the allowance that is reserved for recovery, and lift the ban. One token can remove
   // several devices, but only its first removal does this, or a thief could refill repeatedly.
   const isNewerThanLastRevocation = entry !== undefined && issuedAtMs(c) > entry.tokensFromMs
   if (isNewerThanLastRevocation) {

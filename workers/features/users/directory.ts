@@ -14,7 +14,7 @@ import type { EdgeContext } from '../../core/feature.ts'
 import { SharedLoads } from '../../core/shared-loads.ts'
 
 /**
- * What we charge to a user's storage budget for an entry with this much data. The rows allow for
+ * What we charge to a user's allowance for an entry with this much data. The rows allow for
  * the entry, for the record that leads from its identity back to the user, and for listing both of
  * their shards for backups.
  */

@@ -13,9 +13,9 @@ import {
   isRevoked,
   type UserEntry,
 } from '../../../protocol/features/users/directory.ts'
-import { pay } from '../../core/budget.ts'
 import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { pay } from '../../core/payments.ts'
 import { refuse, refuseWith } from '../../core/refusal.ts'
 import {
   callerId,
@@ -64,7 +64,7 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
   }
 
   // After a theft, the user must be able to enrol a new device and a new identity even if the thief
-  // has used up the storage budget. For a known user, all writes of this request may therefore be
+  // has used up the allowance. For a known user, all writes of this request may therefore be
   // paid from the reserve. `pay` and the device store read that from the context.
   c.set('mayUseReserve', existingEntry !== undefined)
 

@@ -2,13 +2,13 @@
 // erasing a user and the other calls of the application's server all go through `revokeAccess`.
 
 import type { RoomAccess } from '../../../protocol/core/access/access.ts'
-import { getLedger } from '../../../protocol/core/edge/budget/budget.ts'
-import type { Refill } from '../../../protocol/core/edge/budget/machine.ts'
+import type { Refill } from '../../../protocol/core/edge/allowance/account.ts'
+import { getLedger } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { LoginId } from '../../../protocol/features/users/logins.ts'
-import { getUserPayer } from '../../core/budget.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { getUserPayer } from '../../core/payments.ts'
 import { Unavailable } from '../../core/refusal.ts'
 import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
 
@@ -140,7 +140,7 @@ function getConsequences(revocation: Revocation): Consequences {
 }
 
 /**
- * A thief may have used up the user's storage budget, or got the identity banned, and either would
+ * A thief may have used up the user's allowance, or got the identity banned, and either would
  * keep the user from locking the thief out. So this refills the reserve, and calls the features'
  * `pardon` to lift an automatic ban.
  */

@@ -1,6 +1,6 @@
 // Issues vouchers to sponsors. protocol/features/users/vouchers.ts explains their quota.
 
-import { isAccount } from '../../../protocol/core/edge/budget/payer.ts'
+import { isAccount } from '../../../protocol/core/edge/allowance/payer.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -11,8 +11,8 @@ import {
   VOUCHER_SETTINGS,
 } from '../../../protocol/features/users/vouchers.ts'
 import { makeVoucher } from '../../bootstrap/passes.ts'
-import { getPayer, paidWrite } from '../../core/budget.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { getPayer, paidWrite } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
 import { callerId } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
@@ -55,6 +55,6 @@ async function tryCountVoucher(c: EdgeContext, sponsor: PeerId, quota: number): 
   const quotaHolders = [sponsor, `payer ${payer}`]
   const count = () => getDirectoryShard(c, 'vouchers').tryCountVoucher(quotaHolders, quota)
 
-  // The write is charged to the payer's storage budget, and refunded unless it was counted.
+  // The write is charged to the payer's allowance, and refunded unless it was counted.
   return paidWrite(c, VOUCHER_COST, count, (wasCounted) => wasCounted)
 }

@@ -103,7 +103,9 @@ export type Rows = Omit<Database, 'identity' | 'add'>
 export const IDENTITY_ROW = '~identity'
 export const FENCE_ROW = '~fence '
 
-/** Runs a database operation, and converts the platform's failures into a `storage-failed` error. */
+/**
+ * Runs a database operation, and converts the platform's failures into a `storage-failed` error.
+ */
 export async function wrapStorageErrors<Result>(
   database: 'IndexedDB' | 'SQLite',
   work: () => Result | Promise<Result>,

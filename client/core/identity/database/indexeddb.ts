@@ -350,7 +350,9 @@ function transact<Result>(
   return wrapStorageErrors('IndexedDB', () => new Promise(run))
 }
 
-/** Resolves to undefined, and changes nothing, if the database is missing or has an older format. */
+/**
+ * Resolves to undefined, and changes nothing, if the database is missing or has an older format.
+ */
 async function openExisting(
   name: string,
   retriesLeft = REOPEN_RETRIES,

@@ -218,8 +218,8 @@ export class LogConnection {
   }
 
   /**
-   * Call this for each pong. If a quota keeps the object from running, the platform drops our frames
-   * but still answers pings. We go by pongs, because they cannot overtake a slow transfer.
+   * Call this for each pong. If a quota keeps the object from running, the platform drops our
+   * frames but still answers pings. We go by pongs, because they cannot overtake a slow transfer.
    */
   reconnectIfUnanswered(pingedAtMs: number): void {
     const request = this.#isReading || this.#requests.length > 0 ? this.#lastRequest : undefined

@@ -15,8 +15,8 @@ import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/error
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
-import type { Charge } from '../../../../protocol/core/edge/budget/budget.ts'
-import { withReserve } from '../../../../protocol/core/edge/budget/payer.ts'
+import { withReserve } from '../../../../protocol/core/edge/allowance/payer.ts'
+import type { Charge } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { GroupRole } from '../../../../protocol/features/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../../../protocol/features/documents/room-key.ts'
 import type {
@@ -54,7 +54,7 @@ export const ROTATION_RETRY_MS = 30_000
 const REREAD_INTERVAL_MS = 10_000
 
 /**
- * The backend's own writes are not charged to any storage budget, so we charge the user who causes
+ * The backend's own writes are not charged to any allowance, so we charge the user who causes
  * them. Creating a room's document writes the document's object, and its list of members both there
  * and in the backend.
  */
@@ -198,7 +198,7 @@ export class RoomKeys {
     const holder = this.#records.holder(userId, room)
     if (!isNewRoom && owesStorageCharge(holder, epoch.generation)) {
       // Removing a stolen device rotates the key, and that device may have used up the user's
-      // budget. The user must still get the new key, so this may draw on the reserve.
+      // allowance. The user must still get the new key, so this may draw on the reserve.
       charge(withReserve(payer), COSTS.rotation)
     }
 

@@ -12,8 +12,8 @@
 
 import { eq } from 'drizzle-orm'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
-import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
-import type { Payer } from '../../../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../../../protocol/core/edge/allowance/payer.ts'
+import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import {
@@ -159,8 +159,8 @@ export class Blacklist implements BlacklistService {
     payer: Payer,
     effects: readonly BlacklistEffect[],
   ): Promise<void> {
-    const budget = new Budget(this.#env, Date.now, logFailure)
-    if (!(await budget.tryToPay(payer, AUTOMATIC_BAN_COST))) {
+    const payments = new Payments(this.#env, Date.now, logFailure)
+    if (!(await payments.tryToPay(payer, AUTOMATIC_BAN_COST))) {
       // A pending timer keeps the object from hibernating, which would end the ban early.
       setTimeout(() => {}, FIRST_BAN_MS)
       return

@@ -8,7 +8,7 @@
 
 import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { NEVER } from '../../../../protocol/core/base/units.ts'
-import type { Payer } from '../../../../protocol/core/edge/budget/payer.ts'
+import type { Payer } from '../../../../protocol/core/edge/allowance/payer.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
 import {

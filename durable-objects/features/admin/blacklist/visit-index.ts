@@ -5,7 +5,7 @@ import { includesObject, type ObjectAddress } from '../../../../protocol/core/ac
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
-import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
   VISIT_PERIOD_MS,
@@ -58,7 +58,7 @@ export class VisitIndex implements VisitService {
 
   /** Resolves to true if the row then lists the object. A repeated visit is free. */
   async #addToRow(key: string, object: ObjectAddress, visitors: Visitor[]): Promise<boolean> {
-    const budget = new Budget(this.#env, Date.now, logFailure)
+    const payments = new Payments(this.#env, Date.now, logFailure)
     const mayAdd = (row: ObjectAddress[]) =>
       row.length < ROW_VISITS_MAX && !includesObject(row, object)
 
@@ -69,7 +69,7 @@ export class VisitIndex implements VisitService {
       }
 
       // Other calls may change the row while we wait for the ledger.
-      const isPaid = await budget.tryToPay(payer, VISIT_COST)
+      const isPaid = await payments.tryToPay(payer, VISIT_COST)
       row = this.#readRow(key)
 
       if (isPaid && mayAdd(row)) {

@@ -8,8 +8,8 @@
 // the automatic reply to heartbeats while an offer is pending. Each heartbeat then reaches the
 // shard, which checks for expired offers.
 
-import { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
-import { fromStoredPayer } from '../../../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer } from '../../../../protocol/core/edge/allowance/payer.ts'
+import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import { SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
 import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
@@ -53,7 +53,7 @@ interface Claim {
   /** A hash of the client's token or user. Only the same owner can take the id over. */
   readonly owner: string
   /**
-   * True if the cost of a reservation was charged to the client's storage budget. If that is used
+   * True if the cost of a reservation was charged to the client's allowance. If that is used
    * up, the client can still connect, but its id is not reserved.
    */
   readonly isPaid: boolean
@@ -98,8 +98,8 @@ export class PeerjsShard extends CompatServer<Bindings> {
   }
 
   async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const budget = new Budget(this.env, Date.now, logFailure)
-    const isPaid = await budget.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
+    const payments = new Payments(this.env, Date.now, logFailure)
+    const isPaid = await payments.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''

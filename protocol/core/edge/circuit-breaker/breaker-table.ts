@@ -31,7 +31,9 @@ const OBJECT_WINDOW_MS = 60_000
 export interface BreakerPermit {
   /** The name of the object. */
   readonly name: string
-  /** The breaker that has let the call pass: the object's own if it has one, or else its class's. */
+  /**
+   * The breaker that has let the call pass: the object's own if it has one, or else its class's.
+   */
   readonly breaker: CircuitBreaker
   readonly call: BreakerCall
 }

@@ -13,7 +13,7 @@
 
 import { decay } from '../../../core/base/backoff.ts'
 import type { Machine } from '../../../core/base/machine-interface.ts'
-import type { Payer } from '../../../core/edge/budget/payer.ts'
+import type { Payer } from '../../../core/edge/allowance/payer.ts'
 import type { PeerId } from '../../../core/identity/peer-id.ts'
 import { BAN_WEIGHT_MIN } from './limits.ts'
 import {

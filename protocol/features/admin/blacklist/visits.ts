@@ -6,7 +6,7 @@
 
 import type { ObjectAddress } from '../../../core/access/grant.ts'
 import { HOUR_MS, NO_BYTES } from '../../../core/base/units.ts'
-import type { Payer } from '../../../core/edge/budget/payer.ts'
+import type { Payer } from '../../../core/edge/allowance/payer.ts'
 import { type ServiceEnv, serviceClient } from '../../../core/edge/service-object.ts'
 
 /** A visit lasts until the end of the period that follows its report. */
@@ -16,7 +16,7 @@ export const VISIT_PERIOD_MS = 6 * HOUR_MS
  * All networks share the shards. Each one that is in use costs an alarm a day. After a change of
  * this number, the restarted objects report their visits again.
  */
-const SHARDS = 32
+export const VISIT_SHARDS = 32
 
 /**
  * A visit of this peer brings every ban to its object. Otherwise a peer could delay its own ban by
@@ -44,7 +44,7 @@ export interface VisitService {
 }
 
 export function visitShardOf(peer: Uint8Array): number {
-  return (peer.at(-1) ?? 0) % SHARDS
+  return (peer.at(-1) ?? 0) % VISIT_SHARDS
 }
 
 export function visitsClient(env: ServiceEnv, shard: number) {

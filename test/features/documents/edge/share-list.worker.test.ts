@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { ShareList } from '../../../../durable-objects/features/documents/share-list.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
-import type { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+import type { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 
 it('charges the bytes of a share once, even if it is put twice at the same time', async () => {
   const rows = new Map<string, unknown>()
@@ -16,7 +16,7 @@ it('charges the bytes of a share once, even if it is put twice at the same time'
   const ctx = { storage: { kv }, waitUntil() {} } as unknown as DurableObjectState
 
   let chargedBytes = 0
-  const budget = {
+  const payments = {
     async pay(_: unknown, { bytes }: { bytes: number }) {
       chargedBytes += bytes
     },
@@ -25,7 +25,7 @@ it('charges the bytes of a share once, even if it is put twice at the same time'
     },
   }
 
-  const shares = new ShareList(ctx, budget as unknown as Budget, () => {})
+  const shares = new ShareList(ctx, payments as unknown as Payments, () => {})
   const document = toBase64url(new Uint8Array(32))
   const share = { document, sender: 'ada', sealed: Uint8Array.of(1), atMs: 0 }
   const put = () => shares.put(share, 'local', { isNewObject: false })

@@ -230,7 +230,7 @@ it('gives up a refused file when it is detached', async () => {
   expect(await ada.countStoredChunks()).toBe(0)
 })
 
-it('gives up a queued file even if the storage budget is used up', async () => {
+it('gives up a queued file even if the allowance is used up', async () => {
   team = await startTeam({ vars: SMALL_ALLOWANCE })
   const ada = await open('ada')
   await team.advance(MINUTE)
@@ -547,7 +547,7 @@ it("reports that a file waits for the edge's daily quota", async () => {
   const { ada, bob } = await openShared()
   ada.device.goOffline()
   const photo = await ada.attach()
-  const error = { code: 'quota', message: "today's budget is used up", retryAfterMs: HOUR }
+  const error = { code: 'quota', message: "today's allowance is used up", retryAfterMs: HOUR }
   answerForEdge(ada.tab, () => FakeResponse.json({ error }, { status: 429 }))
   ada.device.goOnline()
   await team.advance(MINUTE)
@@ -713,7 +713,7 @@ it('does not queue the upload of `attachments`, which fails at once offline', as
   })
 })
 
-it('refuses a copy that does not fit the budget before it downloads anything', async () => {
+it('refuses a copy that does not fit the allowance before it downloads anything', async () => {
   const { tab, board } = await open('ada')
   const file = await tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
 

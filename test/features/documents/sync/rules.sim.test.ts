@@ -123,7 +123,7 @@ function interceptLedger(
 }
 
 describe('a removal', () => {
-  it('needs no budget, unless it is padded', async () => {
+  it('needs no allowance, unless it is padded', async () => {
     const { scene, team, log } = await startScene()
     const bob = await scene.admit('bob', 'write')
     const admin = await HostileClient.admit(scene, 'admin', 'admin')
@@ -135,7 +135,7 @@ describe('a removal', () => {
     await team.advance(DAY)
     admin.tab.device.resume()
     await admin.catchUp()
-    interceptLedger(team, (method) => method === 'draw' && { exhausted: 'the budget' })
+    interceptLedger(team, (method) => method === 'draw' && { exhausted: 'the allowance' })
 
     const slot = admin.acl.members[1]!
     const retained = log.tail.map(({ hash }) => hash)

@@ -253,7 +253,7 @@ it('backs up networks that are not listed', async () => {
   expect((await getJson('/v1/backup/objects?network=acme', AS_ADMIN)).objects).not.toEqual([])
 })
 
-describe('budgets', () => {
+describe('allowances', () => {
   it('are separate for each user, and for the same user id in two networks', async () => {
     async function writeAs(network: string, userId: string) {
       const dht = await openDht(await enterAsUser(network, userId)).ready

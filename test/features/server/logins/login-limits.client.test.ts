@@ -58,7 +58,7 @@ it("does not let a device put its login on another one's record", async () => {
   expect(await codeOf(enrolment)).toBe('not-allowed')
 })
 
-/** Enrols made-up devices until both the user's budget and its reserve are used up. */
+/** Enrols made-up devices until both the user's allowance and its reserve are used up. */
 async function drainReserve(thief: ReadyWaypost): Promise<void> {
   const host = getFeatureHost(thief, 'users')
   let withNewToken = true
@@ -96,7 +96,7 @@ async function drainAccount(userId: string): Promise<Browser> {
   return browser
 }
 
-it('removes members without any budget or reserve', async () => {
+it('removes members without any allowance or reserve', async () => {
   const admin = await (await loggedIn('dan')).connect()
   const plan = await openPrivateDocument(admin, 'plan').ready
   const userIds = ['fay', 'gus', 'hal', 'ivy']

@@ -2,12 +2,12 @@
 
 import { describe, expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import { Account, isGranted, NOTHING } from '../../../protocol/core/edge/allowance/account.ts'
 import {
   DAILY_ALLOWANCE,
   REFILLS_PER_DAY,
   RESERVE,
-} from '../../../protocol/core/edge/budget/limits.ts'
-import { Account, isGranted, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
+} from '../../../protocol/core/edge/allowance/limits.ts'
 
 /** With the account's own row, each draw takes ten rows. */
 const COST = { rows: 9, bytes: 0 }

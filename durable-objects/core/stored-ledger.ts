@@ -2,8 +2,6 @@
 // something today. The platform delays each response until earlier writes are durable, so no charge
 // is lost in a restart.
 
-import type { LedgerService } from '../../protocol/core/edge/budget/budget.ts'
-import { readScale, type ScaleSettings } from '../../protocol/core/edge/budget/limits.ts'
 import {
   Account,
   type AccountState,
@@ -11,8 +9,10 @@ import {
   type Draw,
   type Refill,
   utcDayNumber,
-} from '../../protocol/core/edge/budget/machine.ts'
-import { type PackedAccount, splitAccount } from '../../protocol/core/edge/budget/payer.ts'
+} from '../../protocol/core/edge/allowance/account.ts'
+import { readScale, type ScaleSettings } from '../../protocol/core/edge/allowance/limits.ts'
+import { type PackedAccount, splitAccount } from '../../protocol/core/edge/allowance/payer.ts'
+import type { LedgerService } from '../../protocol/core/edge/allowance/payments.ts'
 import { deleteEverything } from './storage-events.ts'
 
 const ACCOUNT_PREFIX = 'account/'

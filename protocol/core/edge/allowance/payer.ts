@@ -1,7 +1,9 @@
 // Says who is charged for a write to storage. That is usually an account, which stands for an IP
 // address or for a user who has logged in.
 
-/** Names are hashed to this many accounts, so that even among millions no two are likely to meet. */
+/**
+ * Names are hashed to this many accounts, so that even among millions no two are likely to meet.
+ */
 export const PAYER_ACCOUNTS = 2 ** 48
 
 /** The account that is charged for one write, and what that write may draw on. */

@@ -1,9 +1,9 @@
-// Tests how many budgets the holder of an IPv6 range gets.
+// Tests how many allowances the holder of an IPv6 range gets.
 
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { getAddressPayer } from '../../../workers/core/budget.ts'
 import type { Env } from '../../../workers/core/feature.ts'
+import { getAddressPayer } from '../../../workers/core/payments.ts'
 
 /** Counts the different payers among 256 addresses. */
 async function payersOf(addressAt: (index: number) => string): Promise<number> {
@@ -17,7 +17,7 @@ async function payersOf(addressAt: (index: number) => string): Promise<number> {
 
 const hex = (value: number) => value.toString(16)
 
-it('gives a /56 two budgets, and a /48 eight', async () => {
+it('gives a /56 two allowances, and a /48 eight', async () => {
   expect(await payersOf((index) => `2001:db8:1:${hex(0x700 + index)}::1`)).toBe(2)
   expect(await payersOf((index) => `2001:db8:1:${hex(index * 251)}::1`)).toBe(8)
 })

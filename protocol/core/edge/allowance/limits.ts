@@ -42,8 +42,8 @@ export const REFILLS_PER_DAY = 2
  */
 export const METRICS_ALLOWANCE_ROWS = 1_000
 /**
- * The payer that is charged for a metrics report if no particular client caused it. All such reports
- * share one allowance.
+ * The payer that is charged for a metrics report if no particular client caused it. All such
+ * reports share one allowance.
  */
 export const UNATTRIBUTED_PAYER = -1
 /**

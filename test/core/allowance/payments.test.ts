@@ -1,10 +1,10 @@
 // Tests how isolates pay for writes, with the advances that they draw from the ledger.
 
 import { describe, expect, it } from 'vitest'
-import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
-import { DAILY_ALLOWANCE } from '../../../protocol/core/edge/budget/limits.ts'
-import { Account, type Cost } from '../../../protocol/core/edge/budget/machine.ts'
-import { findQuotaProblem, quotaError } from '../../../protocol/core/edge/budget/quota.ts'
+import { Account, type Cost } from '../../../protocol/core/edge/allowance/account.ts'
+import { DAILY_ALLOWANCE } from '../../../protocol/core/edge/allowance/limits.ts'
+import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
+import { findQuotaProblem, quotaError } from '../../../protocol/core/edge/allowance/quota.ts'
 
 const DAY_MS = 86_400_000
 const WRITE: Cost = { rows: 2, bytes: 1_000 }
@@ -23,13 +23,14 @@ describe('advances', () => {
 
     return {
       calls,
-      newBudget: () => new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, () => nowMs),
+      newPayments: () =>
+        new Payments({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, () => nowMs),
     }
   }
 
-  it('let concurrent requests use 98% to 100% of a payer’s budget with only a few ledger calls', async () => {
-    const { calls, newBudget } = start()
-    const objects = [newBudget(), newBudget(), newBudget()]
+  it('let concurrent requests use 98% to 100% of a payer’s allowance with only a few ledger calls', async () => {
+    const { calls, newPayments } = start()
+    const objects = [newPayments(), newPayments(), newPayments()]
     const results = await Promise.allSettled(
       Array.from({ length: 6_000 }, (_, index) => objects[index % 3]?.pay(1, WRITE)),
     )
@@ -43,43 +44,57 @@ describe('advances', () => {
   })
 
   it('reuse a refunded amount without another ledger call, and do not charge a client whose IP address is unknown', async () => {
-    const { calls, newBudget } = start()
-    const budget = newBudget()
-    await budget.pay(1, WRITE)
-    budget.refund(1, WRITE)
-    await budget.pay(1, WRITE)
-    await budget.pay('local', { ...WRITE, rows: 1e9 })
+    const { calls, newPayments } = start()
+    const payments = newPayments()
+    await payments.pay(1, WRITE)
+    payments.refund(1, WRITE)
+    await payments.pay(1, WRITE)
+    await payments.pay('local', { ...WRITE, rows: 1e9 })
     expect(calls.count).toBe(1)
   })
 
   it('pay for a batch with one ledger call', async () => {
-    const { calls, newBudget } = start()
-    expect(await newBudget().payInOrder(1, Array(50).fill(WRITE))).toBe(50)
+    const { calls, newPayments } = start()
+    expect(await newPayments().payInOrder(1, Array(50).fill(WRITE))).toBe(50)
     expect(calls.count).toBe(1)
   })
 
-  it('pay only for the leading writes of a batch that exceeds the budget, and reject if the first is refused', async () => {
-    const budget = start().newBudget()
+  it('pay only for the leading writes of a batch that exceeds the allowance, and reject if the first is refused', async () => {
+    const payments = start().newPayments()
     const large = { ...WRITE, rows: 0.4 * DAILY_ALLOWANCE.rows }
-    expect(await budget.payInOrder(1, [large, large, large, WRITE])).toBe(2)
-    await expect(budget.payInOrder(1, [large, WRITE])).rejects.toThrow('quota')
+    expect(await payments.payInOrder(1, [large, large, large, WRITE])).toBe(2)
+    await expect(payments.payInOrder(1, [large, WRITE])).rejects.toThrow('quota')
   })
 
   it('keep the payment of a task that, when it runs again, has nothing to write', async () => {
-    const { calls, newBudget } = start()
-    const budget = newBudget()
+    const { calls, newPayments } = start()
+    const payments = newPayments()
 
     let runs = 0
-    await budget.runCharged(async (charge) => ++runs === 1 && charge(1, WRITE))
-    await budget.pay(1, WRITE)
+    await payments.runCharged(async (charge) => ++runs === 1 && charge(1, WRITE))
+    await payments.pay(1, WRITE)
 
     expect([runs, calls.count]).toEqual([2, 1])
   })
 
+  it('charge once for a write that Cloudflare keeps refusing', async () => {
+    const { calls, newPayments } = start()
+
+    for (let retry = 0; retry < 20; retry++) {
+      const writing = newPayments().runCharged(async (charge) => {
+        charge(1, WRITE)
+        throw new Error('Exceeded allowed bytes stored in Durable Objects free tier.')
+      })
+      await expect(writing).rejects.toThrow('free tier')
+    }
+
+    expect(calls.count).toBe(1)
+  })
+
   it('still grant a small write after they have refused a large one', async () => {
-    const budget = start().newBudget()
-    await expect(budget.pay(1, { ...WRITE, rows: 1e6 })).rejects.toThrow('quota')
-    await budget.pay(1, WRITE)
+    const payments = start().newPayments()
+    await expect(payments.pay(1, { ...WRITE, rows: 1e6 })).rejects.toThrow('quota')
+    await payments.pay(1, WRITE)
   })
 })
 
@@ -96,12 +111,12 @@ it('logs a failure of the ledger that its caller does not see', async () => {
   const outage = new Error('the service is down')
   const env = { SERVICE_OBJECTS: { getByName: () => ({ run: () => Promise.reject(outage) }) } }
   const logged: unknown[] = []
-  const budget = new Budget(
+  const payments = new Payments(
     env,
     () => 0,
     (_, error) => logged.push(error),
   )
 
-  expect(await budget.tryToPay(77, { rows: 1, bytes: 1 })).toBe(false)
+  expect(await payments.tryToPay(77, { rows: 1, bytes: 1 })).toBe(false)
   expect(logged).toEqual([outage])
 })

@@ -8,10 +8,14 @@
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
 import { BoundedMap } from '../../base/containers/bounded-map.ts'
-import { findDiskRefusal } from './full-disk.ts'
 import { SerialQueue, withDeadline } from '../../base/promises.ts'
-import { type Remote, type ServiceEnv, serviceClient, serviceObjectName, blameService } from '../service-object.ts'
-import { ADVANCE_MAX, LEDGER_OBJECTS } from './limits.ts'
+import {
+  blameService,
+  type Remote,
+  type ServiceEnv,
+  serviceClient,
+  serviceObjectName,
+} from '../service-object.ts'
 import {
   type Cost,
   covers,
@@ -21,7 +25,9 @@ import {
   plus,
   type Refill,
   utcDayNumber,
-} from './machine.ts'
+} from './account.ts'
+import { findDiskRefusal } from './full-disk.ts'
+import { ADVANCE_MAX, LEDGER_OBJECTS } from './limits.ts'
 import { isAccount, type PackedAccount, type Payer, splitAccount } from './payer.ts'
 import { findQuotaProblem, quotaError } from './quota.ts'
 
@@ -88,7 +94,7 @@ const isolateState = { day: 0, advances: new BoundedMap<PackedAccount, Advance>(
  * await payments.pay(payer, { rows: 2, bytes: value.length })
  * storage.kv.put(key, value)
  */
-export class Budget {
+export class Payments {
   readonly #env: ServiceEnv
   readonly #nowMs: () => number
   readonly #logFailure: LogFailure | undefined
@@ -184,9 +190,9 @@ export class Budget {
   }
 
   /**
-   * Runs a task that learns its cost while it holds a lock, and so must not wait for the ledger. The
-   * task calls `charge` before it changes anything. If the advance is too small, that interrupts the
-   * task, which releases its lock. We then pay, and run it again.
+   * Runs a task that learns its cost while it holds a lock, and so must not wait for the ledger.
+   * The task calls `charge` before it changes anything. If the advance is too small, that
+   * interrupts the task, which releases its lock. We then pay, and run it again.
    */
   runCharged<Result>(task: (charge: Charge) => Promise<Result>): Promise<Result> {
     // We hold on to the payment until the task is back, so that no other write can spend it.
@@ -198,6 +204,7 @@ export class Budget {
       }
     }
 
+    let refundCharge = () => {}
     const charge: Charge = (payer, cost) => {
       releaseHeld()
 
@@ -209,9 +216,16 @@ export class Budget {
       if (isAccount(payer) && !this.#getAdvance(payer).trySpend(cost)) {
         throw new PaymentDue(payer, cost)
       }
+
+      refundCharge = () => this.refund(payer, cost)
     }
 
     const payAndRepeat = (error: unknown): Promise<Result> => {
+      // If Cloudflare refuses the write itself, a page's retries must not use up the allowance.
+      if (findQuotaProblem(error) !== undefined) {
+        refundCharge()
+      }
+
       if (!(error instanceof PaymentDue)) {
         throw error
       }

@@ -1,5 +1,5 @@
-// Refuses new data while the disk of `waypost serve` is nearly full. SQLite needs free space even to
-// delete a row or to open a database, so on a disk that is really full, nothing would work.
+// Refuses new data while the disk of `waypost serve` is nearly full. SQLite needs free space even
+// to delete a row or to open a database, so on a disk that is really full, nothing would work.
 //
 // The command watches the disk (cli/serve/disk-watch.ts), and reports to the Worker's wrapper
 // (workers/self-hosted.ts). There, the Worker and all of its objects share one isolate.

@@ -1,4 +1,4 @@
-// Tests the storage budgets and the `quota` error. The tests use the production-like mode, which
+// Tests the allowances and the `quota` error. The tests use the production-like mode, which
 // counts rows as Cloudflare does.
 
 import { once } from 'node:events'
@@ -27,9 +27,9 @@ import {
   openSocket,
   putEnvelope,
   request,
-} from './budget-attacks.ts'
+} from './allowance-attacks.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'waypost-budgets-'))
+const directory = mkdtempSync(join(tmpdir(), 'waypost-allowances-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
 // The cost estimates share one edge and one total, so their suite waits only once.
@@ -112,8 +112,8 @@ describe('cost estimates for each kind of write', () => {
 })
 
 /**
- * Budgets are reset at midnight UTC. If that is near, this moves the clocks of the edge and of this
- * process past it.
+ * Allowances are reset at midnight UTC. If that is near, this moves the clocks of the edge and of
+ * this process past it.
  */
 async function avoidMidnight(edge: TestEdge): Promise<void> {
   const untilMidnightMs = DAY_MS - (Date.now() % DAY_MS)
@@ -160,7 +160,7 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
   await exhaust(url, [agreements, documents, ...Object.values(withoutClients)])
   await exhaust(edge.urlFrom('2001:db8::2'), [ATTACKS['lists of provider records']])
 
-  // What is left of the budget is too little for those attacks, but pays for a few more leaves.
+  // What is left of the allowance is too little for those attacks, but pays for a few more leaves.
   await pester(edge, url, 5, 10)
 
   // Simulate half an hour, and extrapolate to the rest of the day.
@@ -209,7 +209,7 @@ it('drops the reports of a client that keeps joining rooms, and still counts the
   expect(await peers()).toBe(0)
 })
 
-it('refuses writes from an IP address that has exhausted its budget, but still allows rooms, reads and acknowledgements', async () => {
+it('refuses writes from an IP address that has exhausted its allowance, but still allows rooms, reads and acknowledgements', async () => {
   await using edge = await startCloudEdge({
     vars: { ...ALL, ALLOWANCE_SCALE: '0.05' },
     cloud: FAST,
@@ -251,7 +251,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
   expect((await healthOf(edge)).status).toBe('ok')
 })
 
-it('gives each user of a closed edge one budget, regardless of the addresses that they use', async () => {
+it('gives each user of a closed edge one allowance, regardless of the addresses that they use', async () => {
   await using edge = await startCloudEdge({
     vars: { ...CLOSED, ALLOWANCE_SCALE: '0.001' },
     cloud: FAST,

@@ -3,13 +3,13 @@
 // What each user is charged comes from the measurements on the cost page.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { StoredLedger } from '../../../durable-objects/core/stored-budget.ts'
+import { StoredLedger } from '../../../durable-objects/core/stored-ledger.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
-import { LEDGER_OBJECTS } from '../../../protocol/core/edge/budget/limits.ts'
-import type { Cost } from '../../../protocol/core/edge/budget/machine.ts'
-import { getUserPayer } from '../../../workers/core/budget.ts'
+import type { Cost } from '../../../protocol/core/edge/allowance/account.ts'
+import { LEDGER_OBJECTS } from '../../../protocol/core/edge/allowance/limits.ts'
+import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { EdgeContext } from '../../../workers/core/feature.ts'
+import { getUserPayer } from '../../../workers/core/payments.ts'
 
 /** A first login that opens mail. */
 const SIGN_UP: Cost = { rows: 52, bytes: 156_000 }
@@ -45,7 +45,7 @@ function startEdge() {
     SERVICE_OBJECTS: { getByName },
   }
   const context = { env, get: () => 'default' } as unknown as EdgeContext
-  const payments = new Budget(env, () => Date.now())
+  const payments = new Payments(env, () => Date.now())
 
   /** Rejects if any of these users is refused. */
   async function serve(group: string, users: number, costs: readonly Cost[]): Promise<void> {

@@ -177,8 +177,8 @@ const connectOnce =
   }
 
 /**
- * Actions that a client can still perform after the budget of its IP address is exhausted. None of
- * them is refused with `quota`.
+ * Actions that a client can still perform after the allowance of its IP address is exhausted. None
+ * of them is refused with `quota`.
  */
 export const NUISANCES = {
   'joining rooms': connectOnce('rooms'),

@@ -1,4 +1,4 @@
-// Checks that budgets charge neither more nor less than what is actually stored. Most tests
+// Checks that allowances charge neither more nor less than what is actually stored. Most tests
 // repeat an attack from the security review.
 
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -8,15 +8,15 @@ import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import { ADVANCE_MAX } from '../../../protocol/core/edge/budget/limits.ts'
-import { untilTomorrowMs } from '../../../protocol/core/edge/budget/machine.ts'
+import { untilTomorrowMs } from '../../../protocol/core/edge/allowance/account.ts'
+import { ADVANCE_MAX } from '../../../protocol/core/edge/allowance/limits.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { contactPut, newOwner, publicationOf } from '../../mail/support/participants.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { waitOutMidnight } from '../../support/time/midnight.ts'
-import { ATTACKS, openMailbox, putEnvelope, request } from './budget-attacks.ts'
+import { ATTACKS, openMailbox, putEnvelope, request } from './allowance-attacks.ts'
 
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
@@ -96,7 +96,7 @@ it.for([1, 1_000])(
   },
 )
 
-it('charges for each envelope of a batch, and confirms those that were stored before the budget ran out', async () => {
+it('charges for each envelope of a batch, and confirms those that were stored before the allowance ran out', async () => {
   await using edge = await startCloudEdge({
     vars: { ALLOWANCE_SCALE: '0.01' },
     cloud: { latencyMs: 0, isolates: 1 },

@@ -1,10 +1,14 @@
-// Charges the storage writes of a request to the caller's daily budget (see
-// protocol/core/edge/budget/machine.ts). Route handlers call `pay` or `paidWrite`, or pass the
+// Charges the storage writes of a request to the caller's daily allowance (see
+// protocol/core/edge/allowance/account.ts). Route handlers call `pay` or `paidWrite`, or pass the
 // result of `getPayer` to the Durable Object that does the writing.
 
-import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
-import { PAYER_ACCOUNTS, type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
+import type { Cost } from '../../protocol/core/edge/allowance/account.ts'
+import {
+  PAYER_ACCOUNTS,
+  type Payer,
+  withReserve,
+} from '../../protocol/core/edge/allowance/payer.ts'
+import { Payments } from '../../protocol/core/edge/allowance/payments.ts'
 import { addressToLimit, splitSubnet } from './client-address.ts'
 import { keyedHash } from './edge-keys.ts'
 import type { EdgeContext, Env } from './feature.ts'
@@ -21,7 +25,7 @@ export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promis
   const isLimitedUser = userId !== undefined && addressToLimit(c.req.raw, c.env) !== undefined
   const payer = await (isLimitedUser ? getUserPayer(c, userId) : getAddressPayer(c.req.raw, c.env))
 
-  // If a user's device is stolen, the thief can use up the user's budget. Requests that recover
+  // If a user's device is stolen, the thief can use up the user's allowance. Requests that recover
   // from the theft may therefore also draw on a small reserve.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
@@ -75,21 +79,21 @@ async function hashToPayer(env: Env, name: string): Promise<number> {
 }
 
 /**
- * Charges a write to the caller's budget. Rejects if a quota is exhausted, which the client sees as
- * the error `quota`.
+ * Charges a write to the caller's allowance. Rejects if a quota is exhausted, which the client sees
+ * as the error `quota`.
  */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
-  await new Budget(c.env, Date.now).pay(await getPayer(c), cost)
+  await new Payments(c.env, Date.now).pay(await getPayer(c), cost)
 }
 
 /** Like `pay`, for an optional write. Resolves to false if that must be skipped. */
 export async function tryToPay(c: EdgeContext, cost: Cost): Promise<boolean> {
-  const budget = new Budget(c.env, Date.now, (problem, error) => logFailure(problem)(error))
-  return budget.tryToPay(await getPayer(c), cost)
+  const payments = new Payments(c.env, Date.now, (problem, error) => logFailure(problem)(error))
+  return payments.tryToPay(await getPayer(c), cost)
 }
 
 /**
- * Charges a write to the caller's budget and performs it. The cost is refunded if `hasStored`
+ * Charges a write to the caller's allowance and performs it. The cost is refunded if `hasStored`
  * reports that nothing was stored. A write that rejects is not refunded, because it may have been
  * stored all the same, for example after a timeout.
  */
@@ -99,13 +103,13 @@ export async function paidWrite<Result>(
   write: () => Promise<Result>,
   hasStored: (result: Result) => boolean,
 ): Promise<Result> {
-  const budget = new Budget(c.env, Date.now)
+  const payments = new Payments(c.env, Date.now)
   const payer = await getPayer(c)
-  await budget.pay(payer, cost)
+  await payments.pay(payer, cost)
 
   const result = await write()
   if (!hasStored(result)) {
-    budget.refund(payer, cost)
+    payments.refund(payer, cost)
   }
 
   return result
