@@ -11,7 +11,7 @@ import type { Platform } from './examination.ts'
 export const REQUEST_TIMEOUT_MS = 10_000
 
 export const QUOTA_ADVICE =
-  'Daily quotas reset at 00:00 UTC. For a limit of Cloudflare, change the plan or the spending limit in its dashboard. For one user’s allowance, raise ALLOWANCE_SCALE.'
+  'Daily quotas reset at 00:00 UTC. For a limit of Cloudflare, change the plan or the spending limit in its dashboard, under Billing. For one user’s allowance, raise ALLOWANCE_SCALE.'
 
 export interface Failure {
   /** The edge's error code, or the doctor's own `no-answer` or `not-an-edge`. */

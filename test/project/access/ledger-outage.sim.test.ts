@@ -47,9 +47,11 @@ describe.each(Object.entries(FAULTS))("while the object with Bob's account %s", 
     const bob = await scene.admit('bob', 'write')
     const phone = team.device('bob', 'phone')
     await crash(await scene.open(phone))
-    const outage = breakNextLedger(team, fault)
+    await team.advance(MINUTE)
 
+    const outage = breakNextLedger(team, fault)
     await insert(bob, LONG_TEXT)
+    bob.tab.start(() => errorCode(bob.document.sync()))
     await team.until(() => outage.failedCalls > 0)
 
     const startMs = team.world.nowMs
