@@ -27,6 +27,7 @@ const TOOLING = [
 const LONGER = [
   'agreement/proofs',
   'attachments/transfers.sim',
+  'blacklist/sleeping-rooms.sim',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
   'contract/{durability,readiness,devices,outcomes}.sim',
@@ -42,7 +43,7 @@ const LONGER = [
   'mail-history/*.sim',
   'monitoring/visits.sim',
   'private/{attacks,routes}.sim',
-  'project/{ledger-outage.sim,removed-device.sim,cli,vars,worker-bundle}',
+  'project/{endless-joins.sim,ledger-outage.sim,removed-device.sim,cli,vars,worker-bundle}',
   'server/large-log',
   'streams/schedules',
   'topics/{losses.sim,mesh.sim,topics.sim,unreliable-traffic}',

@@ -58,6 +58,7 @@ export interface GrantQuestion {
   readonly network: string
   readonly object: ObjectAddress
   readonly grant: Grant
+  readonly payer: Payer
 }
 
 export interface BanNotice {

@@ -1,13 +1,15 @@
-// The Worker never sees what happens on an open socket. So an object that cannot store what a
+// The Worker never sees what happens on an open socket. So an object that cannot handle what a
 // socket has sent tells the metrics service itself, for the verdict on the edge and its alerts.
 
+import type { StoredPayer } from '../../protocol/core/edge/allowance/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import { METRICS_SERVICE } from '../../protocol/core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../../protocol/core/edge/service-object.ts'
 import {
+  CallLog,
   type Evidence,
+  findFailureCause,
   isAllowance,
-  type Outcome,
   type Part,
   type VerdictService,
 } from '../../protocol/core/edge/verdict.ts'
@@ -34,22 +36,63 @@ export function reportQuotaRefusal(env: ServiceEnv, error: unknown): void {
   }
 }
 
-let notedFailure: Outcome | undefined
+/** A broken release fails at every message, so an isolate reports at most this often. */
+const FAILURES_EVERY_MS = 5_000
 
-/**
- * An object must restart at once after a failed write, which would cancel a report. The isolate
- * therefore keeps the failure until the clients reconnect, and the next instance reports it.
- */
-export function noteStorageFailure(part: Part, object: string): void {
-  const atMs = Date.now()
-  const failure = { cause: 'storage', sinceMs: atMs } as const
-  notedFailure = { part, object, method: 'webSocketMessage', atMs, failure }
-}
+const isolateFailures = { log: new CallLog(), hasNews: false, reportedAtMs: 0 }
 
-export function reportNotedFailure(env: ServiceEnv): void {
-  if (notedFailure !== undefined) {
-    void send(env, { outcomes: [notedFailure], refusals: [] })
-    notedFailure = undefined
+/** Reports the errors with which one object has failed to handle its sockets' messages. */
+export class SocketFailures {
+  readonly #env: ServiceEnv
+  readonly #subject: { readonly part: Part; readonly object: string }
+
+  constructor(ctx: DurableObjectState, env: ServiceEnv, part: Part) {
+    this.#env = env
+    this.#subject = { part, object: ctx.id.name ?? '' }
+    this.#reportIfDue()
+  }
+
+  /** Runs the handler of a message. If that throws, we report the error and pass it on. */
+  watch<Result>(sender: StoredPayer, handle: () => Result): Result {
+    try {
+      return handle()
+    } catch (error) {
+      this.note(sender, error)
+      this.#reportIfDue()
+      throw error
+    }
+  }
+
+  /**
+   * Call this before a restart, which would cancel a report. The isolate keeps the failure until
+   * the clients reconnect, and the next instance reports it.
+   */
+  note({ payer = 0 }: StoredPayer, error: unknown): void {
+    if (findQuotaProblem(error) !== undefined) {
+      return
+    }
+
+    logFailure("a socket's message could not be handled", error)
+
+    // workerd hides the details of some errors of its storage.
+    const isFromStorage = findFailureCause(error) === 'storage' || /internal error/.test(`${error}`)
+    const atMs = Date.now()
+    const failure = {
+      cause: isFromStorage ? 'storage' : 'message',
+      caller: payer,
+      sinceMs: atMs,
+    } as const
+
+    isolateFailures.log.record({ ...this.#subject, method: 'webSocketMessage', atMs, failure })
+    isolateFailures.hasNews = true
+  }
+
+  #reportIfDue(): void {
+    const nowMs = Date.now()
+    if (isolateFailures.hasNews && nowMs - isolateFailures.reportedAtMs >= FAILURES_EVERY_MS) {
+      Object.assign(isolateFailures, { hasNews: false, reportedAtMs: nowMs })
+      void send(this.#env, isolateFailures.log.evidence(nowMs))
+    }
   }
 }
 
@@ -61,6 +104,6 @@ async function send(env: ServiceEnv, evidence: Evidence): Promise<void> {
   try {
     await serviceClient<VerdictService>(env, METRICS_SERVICE).judge(evidence)
   } catch (error) {
-    logFailure('a failed write could not be reported', error)
+    logFailure('a failure could not be reported', error)
   }
 }

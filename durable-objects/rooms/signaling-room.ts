@@ -32,6 +32,7 @@ import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/rooms/upgrade-heade
 import { EdgeObject, type TimedAnswer, timeCall } from '../core/edge-object.ts'
 import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
+import { SocketFailures } from '../core/report-failure.ts'
 import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
 import { BAD_REQUEST, BUSY, refuseOtherRouter, SocketRequest } from '../core/sockets/upgrade.ts'
@@ -49,6 +50,7 @@ const NO_USER_JSON = '{}'
 
 export class SignalingRoom extends RoomServer<Settings> {
   protected readonly sockets: LeasedSockets<Connection>
+  readonly #failures = new SocketFailures(this.ctx, this.env, 'rooms')
   readonly #connections: Connections
   #machine: RoomMachine
   readonly #batcher: FrameBatcher
@@ -176,6 +178,10 @@ export class SignalingRoom extends RoomServer<Settings> {
   }
 
   override onMessage(socket: WebSocket, message: ArrayBuffer | string): void {
+    this.#failures.watch(this.sockets.tagsOf(socket), () => this.#receive(socket, message))
+  }
+
+  #receive(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
 
     const connection = this.sockets.getState(socket)

@@ -25,8 +25,8 @@ export function checkAuth(auth: Auth): void {
 
 /**
  * Rejects with `not-allowed` if the server refuses or redirects the request, with `misconfigured`
- * if the edge refuses the server, and with `edge-unreachable` after any other failure, which
- * callers take to be temporary.
+ * if the edge refuses the server, and with `quota` or `edge-unreachable` after any other failure,
+ * which callers take to be temporary.
  */
 export function callLoginHandler(
   auth: Auth,
@@ -66,7 +66,7 @@ export async function awaitAnswer(request: SentRequest): Promise<LoginAnswer> {
  * An error that is not a `WaypostError`, such as the caller's reason for cancelling, is no refusal.
  */
 export function allowsOfflineStart(error: unknown): boolean {
-  return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
+  return !(error instanceof WaypostError) || ['edge-unreachable', 'quota'].includes(error.code)
 }
 
 /**
@@ -100,7 +100,7 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
     // The body explains a failure of the edge. Any other server error has only its status.
     const failure = await readJson(response, signal).catch(() => undefined)
     const { code, message, hint } = (failure ?? {}) as Partial<LoginFailure>
-    if (message && (code === 'misconfigured' || code === 'edge-unreachable')) {
+    if (message && (code === 'misconfigured' || code === 'edge-unreachable' || code === 'quota')) {
       throw new WaypostError(code, message, { hint })
     }
   }

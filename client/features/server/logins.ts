@@ -349,8 +349,9 @@ function answerEdgeFailure(error: unknown): Response {
     throw error
   }
 
+  const outageCode = code === 'quota' ? code : 'edge-unreachable'
   const failure: LoginFailure = {
-    code: isDown ? 'edge-unreachable' : 'misconfigured',
+    code: isDown ? outageCode : 'misconfigured',
     message: `the login handler cannot use the edge: ${message}`,
     hint,
   }

@@ -14,6 +14,7 @@ import {
 } from '../../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import {
   COPIES_RATE,
   FLOOD,
@@ -388,7 +389,10 @@ export class CompatSockets<Data> {
       return
     }
 
-    const status = await this.#grants.fetchStatus(grant)
+    const status = await this.#grants.fetchStatus(
+      grant,
+      fromStoredPayer(this.#sockets.tagsOf(socket)),
+    )
     if (status !== 'valid') {
       this.close(socket, REFUSAL_BY_GRANT_STATUS[status])
     }

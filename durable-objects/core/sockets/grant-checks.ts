@@ -7,6 +7,7 @@
 // check finds this object registered.
 
 import type { Grant, GrantStatus } from '../../../protocol/core/access/grant.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from '../edge-object.ts'
@@ -21,7 +22,7 @@ import { retryOnce } from '../object-calls.ts'
 export const REFUSAL_BY_GRANT_STATUS = { revoked: 'token-expired', busy: 'edge-busy' } as const
 
 export class GrantChecks {
-  readonly #context: Omit<GrantQuestion, 'grant'>
+  readonly #context: Omit<GrantQuestion, 'grant' | 'payer'>
   /** The checks that have no answer yet. One is outdated if its user has had a revocation since. */
   readonly #pending = new Set<{ readonly userId: string; isOutdated: boolean }>()
 
@@ -35,12 +36,12 @@ export class GrantChecks {
    * Resolves to the grant's status, and never rejects. If the check fails, the status is `busy`,
    * which tells the client to try again.
    */
-  async fetchStatus(grant: Grant): Promise<GrantStatus> {
+  async fetchStatus(grant: Grant, payer: Payer): Promise<GrantStatus> {
     for (;;) {
       const check = { userId: grant.userId, isOutdated: false }
       this.#pending.add(check)
 
-      const status = await this.#requestStatus(grant)
+      const status = await this.#requestStatus(grant, payer)
       this.#pending.delete(check)
 
       // If one of the user's tokens was revoked while we waited, an answer of `valid` may be out of
@@ -63,7 +64,7 @@ export class GrantChecks {
     }
   }
 
-  async #requestStatus(grant: Grant): Promise<GrantStatus> {
+  async #requestStatus(grant: Grant, payer: Payer): Promise<GrantStatus> {
     const { checkGrant } = EdgeObject.features.find((feature) => feature.checkGrant) ?? {}
 
     if (checkGrant === undefined) {
@@ -71,7 +72,7 @@ export class GrantChecks {
     }
 
     try {
-      return await retryOnce(() => checkGrant({ ...this.#context, grant }))
+      return await retryOnce(() => checkGrant({ ...this.#context, grant, payer }))
     } catch (error) {
       // A check fails when Cloudflare's write quota is used up, but rooms must keep working.
       // Treating the grant as valid is safe: a revoked grant would have been refused without a

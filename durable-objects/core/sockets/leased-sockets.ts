@@ -14,6 +14,7 @@ import {
   type RevokedUser,
 } from '../../../protocol/core/access/grant.ts'
 import { type Lease, renewalMarginMs } from '../../../protocol/core/access/lease.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { RENEW_LEASE_PREFIX } from '../../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
 import { BINDINGS_FOR_BANS } from './socket-holders.ts'
@@ -125,7 +126,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   async #checkGrant(socket: WebSocket, peer: string, grant: Grant): Promise<void> {
-    const status = await this.#grants.fetchStatus(grant)
+    const status = await this.#grants.fetchStatus(grant, fromStoredPayer(this.tagsOf(socket)))
     if (status !== 'valid') {
       this.close(socket, REFUSAL_BY_GRANT_STATUS[status])
     }
@@ -172,7 +173,10 @@ export class LeasedSockets<State> extends Sockets<State> {
     // After a revocation, the new token must be checked too. `fetchStatus` asks again if another
     // revocation arrives while it waits. If the check fails, the lease is left to expire.
     if (current.isInDoubt && next.grant !== undefined) {
-      const status = await this.#grants.fetchStatus(next.grant)
+      const status = await this.#grants.fetchStatus(
+        next.grant,
+        fromStoredPayer(this.tagsOf(socket)),
+      )
       if (status !== 'valid') {
         return status === 'revoked' ? 'revoked' : 'not-renewed'
       }

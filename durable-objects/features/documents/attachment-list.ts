@@ -45,11 +45,18 @@ export class AttachmentList {
    * Makes an upload live as long as the document. Resolves to false if it has already expired. We
    * list it before we cancel its expiry, so that a crash in between cannot leave a file that
    * nothing will delete.
+   *
+   * An upload pays for one adoption. Repeating its last request after a detachment restores the
+   * file, so we then call `chargeRestore`.
    */
-  adopt(id: string): Promise<boolean> {
+  adopt(id: string, chargeRestore: () => void): Promise<boolean> {
     return this.#changes.run(async () => {
       const { kv } = this.#ctx.storage
       if (kv.get(PREFIX + id) === undefined) {
+        if (this.knows(id)) {
+          chargeRestore()
+        }
+
         kv.put(PREFIX + id, true)
       }
 

@@ -47,7 +47,10 @@ export class StoredVerdict {
     const verdict = judge(evidence)
 
     const hasChanged = listStatuses(verdict) !== listStatuses(judge(this.#row.evidence))
-    const isDue = showsTrouble(evidence) && nowMs - this.#row.savedAtMs >= SAVE_EVERY_MS
+    const isHealthy = [verdict, ...Object.values(verdict.parts)].every(
+      ({ status }) => status === 'ok',
+    )
+    const isDue = !isHealthy && nowMs - this.#row.savedAtMs >= SAVE_EVERY_MS
     if (hasChanged || isDue) {
       this.#save(nowMs)
     }

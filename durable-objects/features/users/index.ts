@@ -5,6 +5,8 @@
 // vouchers, and the records that the client of the application's server must never lose.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../../protocol/core/access/grant.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type Applicant,
@@ -59,7 +61,7 @@ class DirectoryShard implements DirectoryService {
   /** Lists the Durable Objects in which each user has sockets, up to a limit per user. */
   readonly #sockets: SocketIndex
 
-  constructor(ctx: DurableObjectState, env: object) {
+  constructor(ctx: DurableObjectState, env: ServiceEnv) {
     this.#storage = ctx.storage
     this.#sockets = new SocketIndex(ctx.storage.kv, env)
   }
@@ -276,12 +278,12 @@ class DirectoryShard implements DirectoryService {
   }
 
   /** Checks the token (`grant`) with which a socket was admitted to another Durable Object. */
-  async checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus> {
+  async checkGrant(grant: Grant, object: ObjectAddress, payer: Payer): Promise<GrantStatus> {
     let status = this.#checkGrantNow(grant, object)
 
     // `busy` means that the user's list of objects is full. We drop some unused ones, and retry.
     if (status === 'busy') {
-      await this.#sockets.dropUnused(grant.userId)
+      await this.#sockets.dropUnused(grant.userId, payer)
       status = this.#checkGrantNow(grant, object)
     }
 
@@ -357,8 +359,8 @@ class DirectoryShard implements DirectoryService {
 export const users: ObjectFeature = {
   name: 'users',
   services: { users: DirectoryShard },
-  checkGrant: ({ env, network, grant, object }) =>
-    directoryShard(env, network, grant.userId).checkGrant(grant, object),
+  checkGrant: ({ env, network, grant, object, payer }) =>
+    directoryShard(env, network, grant.userId).checkGrant(grant, object, payer),
 
   async announceBan({ env, network, id, knownEverywhereAtMs }) {
     const owner = await findOwner(env, network, id)

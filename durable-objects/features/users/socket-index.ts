@@ -14,7 +14,12 @@ import {
   type ObjectAddress,
   type RevokedUser,
 } from '../../../protocol/core/access/grant.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
+import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { callHolder, type HolderCall, refreshBansIn } from '../../core/sockets/socket-holders.ts'
 
 /** How many objects of a full list are asked whether they still belong on it. */
@@ -36,10 +41,10 @@ const banKey = (userId: string) => `ban/${JSON.stringify(userId)}`
 
 export class SocketIndex {
   readonly #kv: SyncKvStorage
-  readonly #env: object
+  readonly #env: ServiceEnv
   readonly #surveys = new Set<Survey>()
 
-  constructor(kv: SyncKvStorage, env: object) {
+  constructor(kv: SyncKvStorage, env: ServiceEnv) {
     this.#kv = kv
     this.#env = env
   }
@@ -68,13 +73,33 @@ export class SocketIndex {
   /**
    * Asks some of the listed objects whether they still have a socket, and drops those that have
    * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
+   *
+   * Each dropped entry makes room for another write, so `payer` is charged a row for it.
    */
-  async dropUnused(userId: string): Promise<void> {
+  async dropUnused(userId: string, payer: Payer): Promise<void> {
+    const payments = new Payments(this.#env, Date.now)
+    let isPaid = false
+    try {
+      await payments.pay(payer, { rows: SAMPLE_SIZE, bytes: 0 })
+      isPaid = true
+    } catch (error) {
+      if (findQuotaProblem(error) !== undefined) {
+        return
+      }
+
+      // Rooms and documents must open even if the ledger fails.
+      logFailure("a user's list of sockets could not be paid for", error)
+    }
+
     const objects = this.#readList(userId)
     const start = Math.floor(Math.random() * objects.length)
     const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
 
-    await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
+    const answers = await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
+    if (isPaid) {
+      const kept = answers.filter((answer) => answer === true || answer === 'unreachable')
+      payments.refund(payer, { rows: kept.length, bytes: 0 })
+    }
   }
 
   /**

@@ -65,7 +65,7 @@ export interface LoginRefusal {
  * status is 503 for `edge-unreachable`, and 500 for `misconfigured`.
  */
 export interface LoginFailure extends LoginRefusal {
-  readonly code: 'edge-unreachable' | 'misconfigured'
+  readonly code: 'edge-unreachable' | 'quota' | 'misconfigured'
 }
 
 /**

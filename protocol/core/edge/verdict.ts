@@ -49,6 +49,7 @@ const CAUSES = {
   storage: { text: 'storage errors', canBeProvoked: false },
   exception: { text: 'exceptions', canBeProvoked: false },
   rejection: { text: 'type or range errors', canBeProvoked: true },
+  message: { text: 'exceptions on open sockets', canBeProvoked: true },
   overload: { text: 'overload', canBeProvoked: true },
   timeout: { text: 'timeouts', canBeProvoked: true },
   skipped: { text: 'an open circuit breaker', canBeProvoked: true },
@@ -78,7 +79,7 @@ interface Failure {
   readonly cause: FailureCause
   /** When the object began to fail. */
   readonly sinceMs: number
-  /** A short hash of the caller's address, if the Worker has made the call. */
+  /** A short hash of the caller's address, or on an open socket the caller's account. */
   readonly caller?: number
 }
 

@@ -9,6 +9,11 @@ import { chunkIndexes, sealedLength } from './limits.ts'
  */
 export const NEW_FILE_COST: Cost = { rows: 20, bytes: 24_576 }
 
+/**
+ * Restoring a detached file writes its header, alarm and listing, and so does detaching it again.
+ */
+export const RESTORE_COST: Cost = { rows: 8, bytes: 0 }
+
 /** A chunk is written once and deleted once. */
 export function chunkCost(fileBytes: number, index: number): Cost {
   return { rows: 2, bytes: sealedLength(fileBytes, index) }

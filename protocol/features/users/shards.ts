@@ -1,6 +1,7 @@
 // The calls that Workers make to the shards of the user directory, and which shard stores what.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../core/access/grant.ts'
+import type { Payer } from '../../core/edge/allowance/payer.ts'
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Applicant, EnrolRefusal, EnrolRequest, Revocations, UserEntry } from './directory.ts'
@@ -27,7 +28,7 @@ interface UserService {
    * Checks the token (`grant`) with which a socket was admitted to another Durable Object. If it is
    * valid, that object is recorded, so that later revocations reach the socket.
    */
-  checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus>
+  checkGrant(grant: Grant, object: ObjectAddress, payer: Payer): Promise<GrantStatus>
   /**
    * Makes the recorded objects check the user's sockets again, which closes the revoked ones.
    * Resolves to the number of objects that could not be reached.

@@ -9,6 +9,7 @@
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { RESTORE_COST } from '../../../protocol/features/attachments/cost.ts'
 import { UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
   ACCESS_KEY_HEADER,
@@ -16,7 +17,7 @@ import {
   getAttachment,
 } from '../../../protocol/features/attachments/service.ts'
 import type { EdgeContext, Route, Routes } from '../../core/feature.ts'
-import { pay, tryToPay } from '../../core/payments.ts'
+import { getPayer, pay, tryToPay } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 import {
@@ -45,12 +46,6 @@ const dryRun = s.described(
   'Ignore the body, and only check that the file fits the allowance',
   s.only('1'),
 )
-
-/**
- * What restoring an attachment costs in the allowance. It covers the rows of its header, alarm
- * and listing, and those of detaching it again later.
- */
-const RESTORE_COST = { rows: 8, bytes: 0 }
 
 /** What it costs to remember that a file was detached before its upload, which would have paid. */
 const EARLY_DETACH_COST = { rows: 2, bytes: 64 }
@@ -114,7 +109,7 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
     return response
   }
 
-  const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c))
+  const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c), await getPayer(c))
   return isAdopted ? response : refuseLostUpload(c)
 }
 
@@ -150,7 +145,7 @@ async function restoreAttachment(c: EdgeContext): Promise<Response> {
 
   await pay(c, RESTORE_COST)
 
-  if (await log.adoptAttachment(attachmentId(c))) {
+  if (await log.adoptAttachment(attachmentId(c), 'prepaid')) {
     return c.body(null, 204)
   }
 

@@ -4,6 +4,8 @@
 // arrive while it loads. It is also shared with the other isolates of a data centre.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { findDiskRefusal } from '../../../protocol/core/edge/allowance/full-disk.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import { judgeWithoutService, type Verdict } from '../../../protocol/core/edge/verdict.ts'
 import { applyVerdict } from '../../../protocol/features/monitoring/health.ts'
 import {
@@ -67,6 +69,12 @@ export function getVerdict(c: EdgeContext, { mayBeCached = true } = {}): Promise
 }
 
 async function requestVerdict(c: EdgeContext): Promise<Verdict> {
+  // The operator should hear of a nearly full disk before a user is refused.
+  const problem = findQuotaProblem(findDiskRefusal('edge', { bytes: 1 }))
+  if (problem !== undefined) {
+    counters.callLog.recordRefusal({ problem, atMs: Date.now() })
+  }
+
   try {
     const evidence = counters.callLog.evidence(Date.now())
     return await withDeadline(metricsService(c.env).judge(evidence), VERDICT_TIMEOUT_MS)

@@ -8,6 +8,7 @@ import { DAY_MS } from '../../../../protocol/core/base/units.ts'
 import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
+  ANY_PEER,
   VISIT_PERIOD_MS,
   type Visitor,
   type VisitReceipt,
@@ -25,8 +26,12 @@ const VISIT_COST = { rows: 2, bytes: 0 }
  * most twice each, which fits the Free plan's limit of 1,000 calls per request.
  */
 const ROW_VISITS_MAX = 250
+/** A network has one row for `ANY_PEER`, of which one payer may take only this many visits. */
+const SHARED_VISITS_MAX = 10
 /** One alarm deletes this many rows, and leaves the rest to another, so that no call waits long. */
 const DELETIONS_MAX = 1_000
+
+type Visit = ObjectAddress & Pick<Visitor, 'payer'>
 
 const currentPeriod = () => Math.floor(Date.now() / VISIT_PERIOD_MS)
 
@@ -35,6 +40,14 @@ const periodPrefix = (period: number) => ROW_PREFIX + `${period}`.padStart(8, '0
 
 const rowKey = (period: number, network: string, peer: Uint8Array) =>
   `${periodPrefix(period)}/${network}/${toBase64url(peer)}`
+
+function mayAdd(row: readonly Visit[], object: ObjectAddress, { peer, payer }: Visitor): boolean {
+  const isShared = peer.length === ANY_PEER.length
+  const paidCount = row.filter((visit) => visit.payer === payer).length
+  const hasRoom = row.length < ROW_VISITS_MAX && !(isShared && paidCount >= SHARED_VISITS_MAX)
+
+  return hasRoom && !includesObject(row, object)
+}
 
 export class VisitIndex implements VisitService {
   readonly #env: ServiceEnv
@@ -59,21 +72,19 @@ export class VisitIndex implements VisitService {
   /** Resolves to true if the row then lists the object. A repeated visit is free. */
   async #addToRow(key: string, object: ObjectAddress, visitors: Visitor[]): Promise<boolean> {
     const payments = new Payments(this.#env, Date.now, logFailure)
-    const mayAdd = (row: ObjectAddress[]) =>
-      row.length < ROW_VISITS_MAX && !includesObject(row, object)
-
     let row = this.#readRow(key)
-    for (const { payer } of visitors) {
-      if (!mayAdd(row)) {
-        break
+    for (const visitor of visitors) {
+      const { payer } = visitor
+      if (!mayAdd(row, object, visitor)) {
+        continue
       }
 
       // Other calls may change the row while we wait for the ledger.
       const isPaid = await payments.tryToPay(payer, VISIT_COST)
       row = this.#readRow(key)
 
-      if (isPaid && mayAdd(row)) {
-        await this.#writeRow(key, [...row, object])
+      if (isPaid && mayAdd(row, object, visitor)) {
+        await this.#writeRow(key, [...row, { ...object, payer }])
         return true
       }
     }
@@ -106,11 +117,11 @@ export class VisitIndex implements VisitService {
     }
   }
 
-  #readRow(key: string): ObjectAddress[] {
+  #readRow(key: string): Visit[] {
     return this.#storage.kv.get(key) ?? []
   }
 
-  async #writeRow(key: string, row: readonly ObjectAddress[]): Promise<void> {
+  async #writeRow(key: string, row: readonly Visit[]): Promise<void> {
     const isFirstRow = this.#listOldestKeys(1).length === 0
     this.#storage.kv.put(key, row)
 

@@ -99,6 +99,23 @@ describe('a ban', () => {
     await team.until(() => ada.room.peers.length === 0 && bob.room.state === 'closed', SECOND)
   })
 
+  it('is as prompt for a peer that has first visited hundreds of other rooms', async () => {
+    const team = await startTeam({ vars: OPEN_EDGE })
+    const tab = await team.device('bob').open(DIRECT_GUEST)
+    for (let index = 0; index < 510; index++) {
+      const room = await tab.run((waypost) => waypost.room(`room-${index}`).ready)
+      await tab.run(() => room.close())
+    }
+
+    const ada = await join(team, 'ada', DIRECT_GUEST)
+    const bob = await enter(tab)
+    await team.advance(10 * SECOND)
+    expect(ada.room.peers).toHaveLength(1)
+
+    expect(await ban(team, bob)).toBe(201)
+    await team.until(() => ada.room.peers.length === 0, SECOND)
+  })
+
   it('is as prompt if only the banned peer has used up its allowance', async () => {
     const team = await startTeam({ vars: { ...OPEN_EDGE, ALLOWANCE_SCALE: '0.01' } })
     await visitRepeatedly(team, 30)

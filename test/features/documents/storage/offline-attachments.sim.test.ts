@@ -210,8 +210,8 @@ it('reports a refused file, keeps it, and tries it again', async () => {
   expect(bob.board.doc.getMap().get('photo')).toEqual(photo)
 
   Object.assign(team.edge.env, { ALLOWANCE_SCALE: '1' })
-  team.edge.hibernate()
-  await team.until(() => ada.board.saved === 'edge', 2 * HOUR)
+  team.edge.restart(0)
+  await team.until(() => ada.board.saved === 'edge', 2 * MINUTE)
   expect(ada.board.error).toBeUndefined()
   expect(await errorCode(bob.download(photo))).toBe('none')
 })
@@ -238,7 +238,7 @@ it('gives up a queued file even if the allowance is used up', async () => {
   const photo = await ada.attach(tooLargeFile())
 
   Object.assign(team.edge.env, { ALLOWANCE_SCALE: '0.000001' })
-  team.edge.hibernate()
+  team.edge.restart(0)
   ada.device.goOnline()
   await team.advance(MINUTE)
   await ada.tab.run(() => ada.board.detach(photo))
@@ -711,6 +711,25 @@ it('does not queue the upload of `attachments`, which fails at once offline', as
     code: 'edge-unreachable',
     message: 'this device is offline',
   })
+})
+
+it('charges for restoring a detached file by repeating its upload', async () => {
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
+  const ada = await open('ada')
+  let repeatUpload = async () => new FakeResponse(null, { status: 500 })
+  ada.tab.page.intercept = async (request, forward) => {
+    repeatUpload = /attachments\/[\w-]+\/0/.test(request.url) ? forward : repeatUpload
+    return forward()
+  }
+  const photo = await ada.attach()
+
+  const statuses = new Set<number>()
+  for (let round = 0; round < 40; round++) {
+    await ada.tab.run(() => ada.board.detach(photo))
+    statuses.add((await ada.tab.run(repeatUpload)).status)
+  }
+
+  expect([...statuses]).toEqual([201, 429])
 })
 
 it('refuses a copy that does not fit the allowance before it downloads anything', async () => {

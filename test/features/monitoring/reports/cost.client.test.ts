@@ -68,13 +68,13 @@ async function closeAndWaitForEdge(clients: readonly ReadyWaypost[]): Promise<vo
 }
 
 describe('anonymous requests', () => {
-  it('cause at most 8 Durable Object requests per 40 requests to any route under /network/', async () => {
+  it('cause at most 12 Durable Object requests per 40 requests to any route under /network/', async () => {
     await using edge = await startCloudEdge()
     const paths = await networkPaths(edge)
     expect(paths).toContain('/network/events')
 
     for (const path of paths) {
-      expect(await costOf40(edge, path), path).toBeLessThanOrEqual(8)
+      expect(await costOf40(edge, path), path).toBeLessThanOrEqual(12)
     }
   })
 

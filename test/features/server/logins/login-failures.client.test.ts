@@ -48,6 +48,18 @@ it('answers 503 and logs one line while the edge is down, and a known device sta
   expect(warn.mock.calls).toEqual([[expect.stringMatching(/^[^\n]+did not answer[^\n]+$/)]])
 })
 
+it("reports Cloudflare's limit as `quota`, and a known device starts offline", async () => {
+  const browser = await new Browser(edge.url).logIn(newUser())
+  await (await browser.connect()).close()
+  const newDevice = await new Browser(edge.url).logIn(newUser())
+
+  vi.spyOn(console, 'warn').mockImplementation(() => {})
+  vi.stubGlobal('fetch', async () => new Response('error code: 1027', { status: 429 }))
+
+  await expect(newDevice.connect()).rejects.toMatchObject({ code: 'quota' })
+  expect((await browser.connect()).userId).toBe(browser.session?.userId)
+})
+
 it("answers 503 if the edge's response breaks off", async () => {
   const browser = await new Browser(edge.url).logIn(newUser())
   const body = new ReadableStream({ pull: (stream) => stream.error(new TypeError('terminated')) })
