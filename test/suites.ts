@@ -1,7 +1,7 @@
 // Which test files run when. The choice never depends on what has changed, and a file runs whole.
 //
 // - `standard` is what `npm test` runs, in about four minutes on two cores. It protects users.
-// - `integration` is what CI runs after that. Both together must stay well under forty minutes.
+// - `integration` is what CI runs after that. Both together must stay well under an hour.
 // - `all` adds the files that are listed as slow. It runs every night and before a release.
 //
 // A new file needs no entry here. A machine test or a simulation joins `standard`, and a test with

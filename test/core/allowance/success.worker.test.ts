@@ -1,6 +1,5 @@
 // Tests that the default allowance refuses no honest user of a successful app. The names of the
 // accounts, the payments and the ledger's objects are the real ones, but their rows are in memory.
-// What each user is charged comes from the measurements on the cost page.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { StoredLedger } from '../../../durable-objects/core/stored-ledger.ts'
@@ -13,7 +12,7 @@ import { getUserPayer } from '../../../workers/core/payments.ts'
 
 /** A first login that opens mail. */
 const SIGN_UP: Cost = { rows: 52, bytes: 156_000 }
-/** No scenario on the cost page is charged as much in a visit. A user makes five visits a day. */
+/** This is twice the rows that the cost page's heaviest visit writes. A user makes five a day. */
 const HEAVIEST_VISIT: Cost = { rows: 300, bytes: 2_000_000 }
 
 afterEach(() => void vi.useRealTimers())

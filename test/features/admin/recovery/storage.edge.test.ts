@@ -92,7 +92,7 @@ it('a backup copies arbitrary tables, indexes, values and the alarm in pages, an
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
 
-it('a restore reports a full disk as a fault of the edge, and not as a refusal of the page', () =>
+it('a restore reports a full disk as a quota of the edge, and not as a refusal of the page', () =>
   administered(async () => {
     const fault = new Error('database or disk is full: SQLITE_FULL')
     await inside('n/full', ({ kv }) => {
@@ -103,7 +103,7 @@ it('a restore reports a full disk as a fault of the edge, and not as a refusal o
 
     const page = { schema: [], rows: [], entries: [['key', 1]] }
     const { status, body } = await asAdmin('PUT', path('n/full', '&restore=a&last=true'), page)
-    expect([status, body.error.code]).toEqual([500, 'internal'])
+    expect([status, body.error.code]).toEqual([429, 'quota'])
   }))
 
 it.each([
