@@ -54,7 +54,7 @@ const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
     goal: `below ${percent(GOALS.errors)} of requests`,
     advice:
-      "Check /health and the Worker's logs. If this began with a deploy, undo it (on Cloudflare: `npx wrangler rollback`).",
+      "Check /health and the Worker's logs. If this began with a deploy that changed no stored format, undo it (on Cloudflare: `npx wrangler rollback`).",
     evaluate: checkErrors,
   },
   'edge latency': {
