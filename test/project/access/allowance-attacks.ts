@@ -142,9 +142,13 @@ export const ATTACKS = {
   agreements: async (url) => {
     await using waypost = await openClient(url)
     const room = await waypost.room(newRoom()).ready
-    const code = await codeOf(
-      openAgreement(room).ready.then((agreement) => agreement.propose('key', 'value')),
-    )
+    const agreement = openAgreement(room)
+
+    // A refused handle keeps trying, so its `ready` would wait until the allowance is renewed.
+    const isRefused = () => agreement.error?.code === 'quota'
+    await expect.poll(() => agreement.state === 'online' || isRefused()).toBe(true)
+
+    const code = isRefused() ? 'quota' : await codeOf(agreement.propose('key', 'value'))
     expect(['none', 'quota']).toContain(code)
 
     return code === 'none'
