@@ -48,6 +48,7 @@ export async function backup(
   }
 }
 
+/** If some objects cannot be read, this saves the others beside `file`, and rejects. */
 export async function saveBackup(
   api: AdminApi,
   file: string,
@@ -62,7 +63,7 @@ export async function saveBackup(
     rows: reports.reduce((sum, { rows }) => sum + rows, 0),
     inconsistent: reports
       .filter(({ isSnapshot }) => !isSnapshot)
-      .map(({ object }) => `${object.binding} ${object.name}`),
+      .map(({ object }) => describe(object)),
   }
 }
 
@@ -82,6 +83,14 @@ interface ObjectReport {
   /** False if the object changed during every read. */
   readonly isSnapshot: boolean
 }
+
+/** Ends a read in which every other object has been read. */
+class UnreadableObjects extends CommandError {}
+
+/** The edge answers with these codes if it works, but one object does not. */
+const OBJECT_FAILURES = ['internal', 'object-refused']
+
+const describe = ({ binding, name }: StoredObject) => `${binding} ${name}`
 
 /** Lists the objects of one network, or of all. */
 export async function listObjects(
@@ -115,23 +124,42 @@ export async function* readObjects(
   onObjectRead?: (report: ObjectReport) => void,
 ): AsyncGenerator<FilePage> {
   const objects = await listObjects(api, network)
+  const problems: string[] = []
 
   for (let start = 0; start < objects.length; start += PARALLEL) {
     showProgress(`Reading object ${start + 1} of ${objects.length}`)
 
     // Most objects have only one page, so we fetch the first pages of several at once.
     const batch = objects.slice(start, start + PARALLEL)
-    const firstPages = await Promise.all(
-      batch.map(async (object) => ({ object, page: await fetchPage(api, object) })),
-    )
+    const reads = batch.map((object) => ({ object, firstPage: fetchPage(api, object) }))
+    await Promise.allSettled(reads.map(({ firstPage }) => firstPage))
 
-    for (const { object, page } of firstPages) {
-      if (!isEmptyPage(page.content)) {
-        const report = yield* readObject(api, object, page)
-        onObjectRead?.(report)
+    for (const { object, firstPage } of reads) {
+      try {
+        const page = await firstPage
+        if (!isEmptyPage(page.content)) {
+          const report = yield* readObject(api, object, page)
+          onObjectRead?.(report)
+        }
+      } catch (error) {
+        problems.push(explainObjectFailure(object, error))
       }
     }
   }
+
+  if (problems.length > 0) {
+    const summary = `${plural(problems.length, 'object')} could not be read:`
+    throw new UnreadableObjects([summary, ...problems].join('\n'))
+  }
+}
+
+/** Throws the error again if it would stop every other object too. */
+function explainObjectFailure(object: StoredObject, error: unknown): string {
+  if (error instanceof CommandError && OBJECT_FAILURES.includes(error.code ?? '')) {
+    return `${describe(object)}: ${error.message}`
+  }
+
+  throw error
 }
 
 /**
@@ -205,11 +233,21 @@ export interface FilePage extends StoredObject {
 /** Writes a backup. An existing file at this path is replaced only when the new one is complete. */
 async function writeBackup(path: string, pages: AsyncIterable<FilePage>): Promise<void> {
   const partial = `${path}.partial`
+  let unreadable: UnreadableObjects | undefined
+
   async function* lines() {
     yield `${HEADER}\n`
 
-    for await (const page of pages) {
-      yield `${JSON.stringify(page)}\n`
+    try {
+      for await (const page of pages) {
+        yield `${JSON.stringify(page)}\n`
+      }
+    } catch (error) {
+      if (!(error instanceof UnreadableObjects)) {
+        throw error
+      }
+
+      unreadable = error
     }
 
     yield `${END}\n`
@@ -220,6 +258,13 @@ async function writeBackup(path: string, pages: AsyncIterable<FilePage>): Promis
     const file = createWriteStream(partial, { mode: 0o600, flags: 'wx', flush: true })
     await once(file, 'open')
     await pipeline(lines, createGzip({ strategy: HUFFMAN_ONLY, chunkSize: CHUNK_BYTES }), file)
+
+    if (unreadable !== undefined) {
+      const incomplete = `${path}.incomplete`
+      renameSync(partial, incomplete)
+      throw new CommandError(unreadable.message, `All other objects are saved in ${incomplete}.`)
+    }
+
     renameSync(partial, path)
   } catch (error) {
     // Any other error comes from reading the pages, and already explains itself.

@@ -1,6 +1,14 @@
 // Tests `npx waypost backup` and `restore` with a real edge that loses its storage.
 
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  globSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -98,4 +106,36 @@ it('restore refuses a damaged file and a wrong token, and says what is wrong', a
     'not the ADMIN_TOKEN',
   )
   expect(readFileSync(file).equals(before)).toBe(true)
+})
+
+it('backup names a damaged object, saves the others, and keeps the last complete backup', async () => {
+  const cy = await person('cy')
+  await hasMailbox(cy)
+  const document = await openPrivateDocument(cy.waypost, 'diary').ready
+  body(document).insert(0, 'still readable')
+  await saved(document)
+  await cy.waypost.close()
+  await runCli(['backup', edge.url, file])
+  const complete = readFileSync(file)
+
+  await edge.kill()
+  for (const database of globSync(`${edge.objects}/*RelayMailbox/${'?'.repeat(64)}.sqlite*`)) {
+    writeFileSync(database, 'damaged'.repeat(2_000))
+  }
+  await edge.up()
+
+  const { code, output } = await runCli(['backup', edge.url, file])
+  expect(code).toBe(1)
+  expect(output).toContain(`MAILBOXES default/${cy.id}`)
+  expect(readFileSync(file).equals(complete)).toBe(true)
+
+  const restore = [
+    'restore',
+    edge.url,
+    `${file}.incomplete`,
+    '--only',
+    'DOCUMENT_LOGS',
+    '--replace',
+  ]
+  expect((await runCli(restore)).output).toMatch(/^Restored [1-9]/)
 })
