@@ -10,7 +10,6 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/allowance/payer.ts'
-import { Payments } from '../../protocol/core/edge/allowance/payments.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
@@ -25,7 +24,7 @@ import {
   unpackMember,
 } from '../../protocol/rooms/server/member.ts'
 import { REGION_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
-import { logFailure } from '../core/log-failure.ts'
+import { createPayments } from '../core/payments.ts'
 import { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { SocketStore, Tags } from '../core/sockets/socket-store.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
@@ -69,7 +68,7 @@ export class Connections implements MemberDirectory {
     callbacks: ConnectionCallbacks,
   ) {
     this.#ctx = ctx
-    this.rows = new MemberRows(ctx, new Payments(env, Date.now, logFailure))
+    this.rows = new MemberRows(ctx, createPayments(env))
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
       version: RECORD_VERSION,

@@ -2,13 +2,14 @@
 // protocol/core/edge/allowance/account.ts). Route handlers call `pay` or `paidWrite`, or pass the
 // result of `getPayer` to the Durable Object that does the writing.
 
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Cost } from '../../protocol/core/edge/allowance/account.ts'
 import {
   PAYER_ACCOUNTS,
   type Payer,
   withReserve,
 } from '../../protocol/core/edge/allowance/payer.ts'
-import { Payments } from '../../protocol/core/edge/allowance/payments.ts'
+import { Payments, type PaymentsHost } from '../../protocol/core/edge/allowance/payments.ts'
 import { addressToLimit, splitSubnet } from './client-address.ts'
 import { keyedHash } from './edge-keys.ts'
 import type { EdgeContext, Env } from './feature.ts'
@@ -16,6 +17,12 @@ import { logFailure } from './metrics/log.ts'
 
 /** The number of accounts that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8
+
+const host: PaymentsHost = {
+  nowMs: () => Date.now(),
+  withDeadline,
+  logFailure: (problem, error) => logFailure(problem)(error),
+}
 
 /**
  * Returns the account of the user, or else of the address, marked with whether this request may use
@@ -83,13 +90,12 @@ async function hashToPayer(env: Env, name: string): Promise<number> {
  * as the error `quota`.
  */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
-  await new Payments(c.env, Date.now).pay(await getPayer(c), cost)
+  await new Payments(c.env, host).pay(await getPayer(c), cost)
 }
 
 /** Like `pay`, for an optional write. Resolves to false if that must be skipped. */
 export async function tryToPay(c: EdgeContext, cost: Cost): Promise<boolean> {
-  const payments = new Payments(c.env, Date.now, (problem, error) => logFailure(problem)(error))
-  return payments.tryToPay(await getPayer(c), cost)
+  return new Payments(c.env, host).tryToPay(await getPayer(c), cost)
 }
 
 /**
@@ -103,7 +109,7 @@ export async function paidWrite<Result>(
   write: () => Promise<Result>,
   hasStored: (result: Result) => boolean,
 ): Promise<Result> {
-  const payments = new Payments(c.env, Date.now)
+  const payments = new Payments(c.env, host)
   const payer = await getPayer(c)
   await payments.pay(payer, cost)
 

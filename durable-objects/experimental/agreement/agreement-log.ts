@@ -12,11 +12,7 @@ import { networkOfRoom, roomObjectName } from '../../../protocol/core/base/names
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
-import {
-  type Charge,
-  PaymentDue,
-  Payments,
-} from '../../../protocol/core/edge/allowance/payments.ts'
+import { type Charge, PaymentDue } from '../../../protocol/core/edge/allowance/payments.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import { findBlamedService, type ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
@@ -39,6 +35,7 @@ import type { SignedProposal } from '../../../protocol/experimental/agreement/ty
 import { Alarm } from '../../core/alarm.ts'
 import type { Refusal } from '../../core/feature.ts'
 import { logFailure } from '../../core/log-failure.ts'
+import { createPayments } from '../../core/payments.ts'
 import { reportQuotaRefusal } from '../../core/report-failure.ts'
 import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
 import { SocketObject } from '../../core/sockets/socket-object.ts'
@@ -111,7 +108,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   // The room and the ledger, which are in other objects
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
-  readonly #payments = new Payments(this.env, Date.now, logFailure)
+  readonly #payments = createPayments(this.env)
 
   /** Answers GET /health. */
   probe(): number {

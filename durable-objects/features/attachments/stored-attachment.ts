@@ -10,7 +10,7 @@ import { SerialQueue, sharePending } from '../../../protocol/core/base/promises.
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { plus } from '../../../protocol/core/edge/allowance/account.ts'
 import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
-import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
+import type { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import {
   chunkCost,
@@ -27,6 +27,7 @@ import {
   type PutResult,
 } from '../../../protocol/features/attachments/service.ts'
 import { logFailure } from '../../core/log-failure.ts'
+import { createPayments } from '../../core/payments.ts'
 import { deleteEverything, markStored } from '../../core/storage-events.ts'
 
 const HEADER_KEY = 'header'
@@ -66,7 +67,7 @@ export class StoredAttachment implements AttachmentService {
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
     this.#storage = ctx.storage
-    this.#payments = new Payments(env, Date.now)
+    this.#payments = createPayments(env)
     this.#index = getAttachmentIndex(env, networkOfRoom(name), indexPartOf(name))
     this.#name = name
   }

@@ -6,7 +6,6 @@ import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type {
   BackendHost,
@@ -16,6 +15,7 @@ import type {
 } from '../../../protocol/features/server/backend-host.ts'
 import { directoryShard } from '../../../protocol/features/users/shards.ts'
 import { EdgeObject } from '../../core/edge-object.ts'
+import { createPayments } from '../../core/payments.ts'
 import { markStored, RESTORE_KEY } from '../../core/storage-events.ts'
 import { loadBackendClient } from './load-backend-client.js'
 
@@ -29,7 +29,7 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
       safeguard: this.#createSafeguard(),
       // This id changes whenever the object is restored from a backup.
       restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
-      runCharged: (task) => new Payments(this.env, Date.now).runCharged(task),
+      runCharged: (task) => createPayments(this.env).runCharged(task),
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
   )

@@ -15,11 +15,11 @@ import {
   type RevokedUser,
 } from '../../../protocol/core/access/grant.ts'
 import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
-import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
 import { logFailure } from '../../core/log-failure.ts'
+import { createPayments } from '../../core/payments.ts'
 import { callHolder, type HolderCall, refreshBansIn } from '../../core/sockets/socket-holders.ts'
 
 /** How many objects of a full list are asked whether they still belong on it. */
@@ -77,7 +77,7 @@ export class SocketIndex {
    * Each dropped entry makes room for another write, so `payer` is charged a row for it.
    */
   async dropUnused(userId: string, payer: Payer): Promise<void> {
-    const payments = new Payments(this.#env, Date.now)
+    const payments = createPayments(this.#env)
     let isPaid = false
     try {
       await payments.pay(payer, { rows: SAMPLE_SIZE, bytes: 0 })

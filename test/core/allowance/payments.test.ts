@@ -1,6 +1,7 @@
 // Tests how isolates pay for writes, with the advances that they draw from the ledger.
 
 import { describe, expect, it } from 'vitest'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { Account, type Cost } from '../../../protocol/core/edge/allowance/account.ts'
 import { DAILY_ALLOWANCE } from '../../../protocol/core/edge/allowance/limits.ts'
 import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
@@ -24,7 +25,10 @@ describe('advances', () => {
     return {
       calls,
       newPayments: () =>
-        new Payments({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, () => nowMs),
+        new Payments(
+          { SERVICE_OBJECTS: { getByName: () => ({ run }) } },
+          { nowMs: () => nowMs, withDeadline, logFailure: () => {} },
+        ),
     }
   }
 
@@ -111,11 +115,11 @@ it('logs a failure of the ledger that its caller does not see', async () => {
   const outage = new Error('the service is down')
   const env = { SERVICE_OBJECTS: { getByName: () => ({ run: () => Promise.reject(outage) }) } }
   const logged: unknown[] = []
-  const payments = new Payments(
-    env,
-    () => 0,
-    (_, error) => logged.push(error),
-  )
+  const payments = new Payments(env, {
+    nowMs: () => 0,
+    withDeadline,
+    logFailure: (_, error) => logged.push(error),
+  })
 
   expect(await payments.tryToPay(77, { rows: 1, bytes: 1 })).toBe(false)
   expect(logged).toEqual([outage])

@@ -2,11 +2,11 @@
 // accounts, the payments and the ledger's objects are the real ones, but their rows are in memory.
 
 import { afterEach, expect, it, vi } from 'vitest'
+import { createPayments } from '../../../durable-objects/core/payments.ts'
 import { StoredLedger } from '../../../durable-objects/core/stored-ledger.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import type { Cost } from '../../../protocol/core/edge/allowance/account.ts'
 import { LEDGER_OBJECTS } from '../../../protocol/core/edge/allowance/limits.ts'
-import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { EdgeContext } from '../../../workers/core/feature.ts'
 import { getUserPayer } from '../../../workers/core/payments.ts'
 
@@ -44,7 +44,7 @@ function startEdge() {
     SERVICE_OBJECTS: { getByName },
   }
   const context = { env, get: () => 'default' } as unknown as EdgeContext
-  const payments = new Payments(env, () => Date.now())
+  const payments = createPayments(env)
 
   /** Rejects if any of these users is refused. */
   async function serve(group: string, users: number, costs: readonly Cost[]): Promise<void> {

@@ -13,7 +13,6 @@
 import { eq } from 'drizzle-orm'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
 import type { Payer } from '../../../../protocol/core/edge/allowance/payer.ts'
-import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import {
@@ -38,6 +37,7 @@ import {
 import { EdgeObject } from '../../../core/edge-object.ts'
 import { logFailure } from '../../../core/log-failure.ts'
 import { retryOnce } from '../../../core/object-calls.ts'
+import { createPayments } from '../../../core/payments.ts'
 import { Tables } from '../../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'
@@ -159,7 +159,7 @@ export class Blacklist implements BlacklistService {
     payer: Payer,
     effects: readonly BlacklistEffect[],
   ): Promise<void> {
-    const payments = new Payments(this.#env, Date.now, logFailure)
+    const payments = createPayments(this.#env)
     if (!(await payments.tryToPay(payer, AUTOMATIC_BAN_COST))) {
       // A pending timer keeps the object from hibernating, which would end the ban early.
       setTimeout(() => {}, FIRST_BAN_MS)

@@ -5,7 +5,6 @@ import { includesObject, type ObjectAddress } from '../../../../protocol/core/ac
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
-import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
 import {
   ANY_PEER,
@@ -14,7 +13,7 @@ import {
   type VisitReceipt,
   type VisitService,
 } from '../../../../protocol/features/admin/blacklist/visits.ts'
-import { logFailure } from '../../../core/log-failure.ts'
+import { createPayments } from '../../../core/payments.ts'
 import { refreshBansIn } from '../../../core/sockets/socket-holders.ts'
 
 const ROW_PREFIX = 'visits/'
@@ -71,7 +70,7 @@ export class VisitIndex implements VisitService {
 
   /** Resolves to true if the row then lists the object. A repeated visit is free. */
   async #addToRow(key: string, object: ObjectAddress, visitors: Visitor[]): Promise<boolean> {
-    const payments = new Payments(this.#env, Date.now, logFailure)
+    const payments = createPayments(this.#env)
     let row = this.#readRow(key)
     for (const visitor of visitors) {
       const { payer } = visitor

@@ -9,7 +9,6 @@
 // shard, which checks for expired offers.
 
 import { fromStoredPayer } from '../../../../protocol/core/edge/allowance/payer.ts'
-import { Payments } from '../../../../protocol/core/edge/allowance/payments.ts'
 import { SIGNALING_LIMITS } from '../../../../protocol/core/edge/compat/limits.ts'
 import { COMPAT_BINDING } from '../../../../protocol/core/edge/compat/object-name.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'
@@ -34,6 +33,7 @@ import {
 import { CompatServer, type ShardBindings, Shards } from '../../../core/compat/compat-server.ts'
 import { CompatSockets } from '../../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../../core/log-failure.ts'
+import { createPayments } from '../../../core/payments.ts'
 import type { AcceptResult } from '../../../core/sockets/socket-object.ts'
 import type { Closure, SocketSettings } from '../../../core/sockets/sockets.ts'
 import type { Upgrade } from '../../../core/sockets/upgrade.ts'
@@ -98,7 +98,7 @@ export class PeerjsShard extends CompatServer<Bindings> {
   }
 
   async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const payments = new Payments(this.env, Date.now, logFailure)
+    const payments = createPayments(this.env)
     const isPaid = await payments.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''

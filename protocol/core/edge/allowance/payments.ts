@@ -8,7 +8,7 @@
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
 import { BoundedMap } from '../../base/containers/bounded-map.ts'
-import { SerialQueue, withDeadline } from '../../base/promises.ts'
+import { SerialQueue } from '../../base/promises.ts'
 import {
   blameService,
   type Remote,
@@ -52,18 +52,6 @@ const REFUSAL_CACHE_MS = 30_000
 /** It repeats a failure for this long, so that queued payments do not each wait for the timeout. */
 const FAILURE_CACHE_MS = 1_000
 
-/** Resolves to the advance of a draw that the ledger grants, and otherwise rejects. */
-function requireGrant(payer: PackedAccount, drawing: Promise<Draw>): Promise<Cost> {
-  const onTimeout = () => {
-    const objectName = serviceObjectName('ledger', ledgerName(payer))
-    throw blameService(new Error('the ledger has not answered in time'), objectName)
-  }
-
-  return withDeadline(drawing, DRAW_TIMEOUT_MS, onTimeout).then((draw) =>
-    isGranted(draw) ? draw.advance : Promise.reject(quotaError(draw.exhausted)),
-  )
-}
-
 /** Pays without waiting, or throws `PaymentDue`. See `runCharged`. */
 export type Charge = (payer: Payer, cost: Cost) => void
 
@@ -79,7 +67,13 @@ export class PaymentDue extends Error {
   }
 }
 
-type LogFailure = (problem: string, error: unknown) => void
+export interface PaymentsHost {
+  nowMs(): number
+  /** Settles like the draw, unless that takes longer than `ms`. */
+  withDeadline(drawing: Promise<Draw>, ms: number, onTimeout: () => never): Promise<Draw>
+  /** Gets the errors that `tryToPay` and `payInOrder` do not throw. */
+  logFailure(problem: string, error: unknown): void
+}
 
 /** Beyond this number, an isolate forgets its oldest advance, which wastes what was left of it. */
 const ADVANCES_MAX = 16_384
@@ -96,19 +90,16 @@ const isolateState = { day: 0, advances: new BoundedMap<PackedAccount, Advance>(
  */
 export class Payments {
   readonly #env: ServiceEnv
-  readonly #nowMs: () => number
-  readonly #logFailure: LogFailure | undefined
+  readonly #host: PaymentsHost
   /**
    * Each payer's payments run one at a time. That keeps them in order, and lets queued payments use
    * the advance that an earlier one has drawn.
    */
   readonly #queues = new Map<PackedAccount, SerialQueue>()
 
-  /** `tryToPay` and `payInOrder` need `logFailure` for errors that they do not throw. */
-  constructor(env: ServiceEnv, nowMs: () => number, logFailure?: LogFailure) {
+  constructor(env: ServiceEnv, host: PaymentsHost) {
     this.#env = env
-    this.#nowMs = nowMs
-    this.#logFailure = logFailure
+    this.#host = host
   }
 
   /**
@@ -139,7 +130,7 @@ export class Payments {
       () => true,
       (error: unknown) => {
         if (findQuotaProblem(error) === undefined) {
-          this.#logFailure?.('an optional write could not be paid for', error)
+          this.#host.logFailure('an optional write could not be paid for', error)
         }
 
         return false
@@ -185,7 +176,7 @@ export class Payments {
     }
 
     return isAccount(payer)
-      ? requireGrant(payer, getLedger(this.#env, payer).drawForUpload(payer, remaining, cost))
+      ? this.#requireGrant(payer, getLedger(this.#env, payer).drawForUpload(payer, remaining, cost))
       : Promise.resolve()
   }
 
@@ -256,16 +247,16 @@ export class Payments {
       return undefined
     }
 
-    advance.throwIfRefused(cost, this.#nowMs())
+    advance.throwIfRefused(cost, this.#host.nowMs())
     const { missing, wanted } = advance.spendRest(cost)
 
-    return requireGrant(payer, getLedger(this.#env, payer).draw(payer, missing, wanted)).then(
+    return this.#requireGrant(payer, getLedger(this.#env, payer).draw(payer, missing, wanted)).then(
       (granted) => advance.add(granted),
       (error: unknown) => {
         advance.undoSpendRest(cost, missing)
 
         // A reserve can be refilled at any moment, so we do not remember that it was too small.
-        const nowMs = this.#nowMs()
+        const nowMs = this.#host.nowMs()
         if (findQuotaProblem(error) === undefined) {
           advance.lastRefusal = { error, missing: NOTHING, untilMs: nowMs + FAILURE_CACHE_MS }
         } else if (!splitAccount(payer).mayUseReserve) {
@@ -277,9 +268,21 @@ export class Payments {
     )
   }
 
+  /** Resolves to the advance of a draw that the ledger grants, and otherwise rejects. */
+  #requireGrant(payer: PackedAccount, drawing: Promise<Draw>): Promise<Cost> {
+    const onTimeout = () => {
+      const objectName = serviceObjectName('ledger', ledgerName(payer))
+      throw blameService(new Error('the ledger has not answered in time'), objectName)
+    }
+
+    return this.#host
+      .withDeadline(drawing, DRAW_TIMEOUT_MS, onTimeout)
+      .then((draw) => (isGranted(draw) ? draw.advance : Promise.reject(quotaError(draw.exhausted))))
+  }
+
   /** Advances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
   #getAdvance(payer: PackedAccount): Advance {
-    const day = utcDayNumber(this.#nowMs())
+    const day = utcDayNumber(this.#host.nowMs())
     if (day !== isolateState.day) {
       isolateState.day = day
       isolateState.advances.clear()

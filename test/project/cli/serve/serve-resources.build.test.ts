@@ -58,6 +58,12 @@ it('refuses new data on a nearly full disk, but still reads and deletes, and the
   app.write('full', '')
   await expect.poll(() => edge.output).toContain('nearly full')
 
+  // The operator hears of it before any user is refused.
+  const readHealth = async () => (await fetch(`${edge.url}/health`)).json()
+  await expect
+    .poll(readHealth, { timeout: 40_000, interval: 1_000 })
+    .toMatchObject({ status: 'quota', reason: expect.stringContaining('disk') })
+
   // A client cannot report that there is space.
   const headers = { 'CF-Connecting-IP': DISK_REPORTER }
   await fetch(`${edge.url}/${DISK_REPORTER}`, { method: 'PUT', headers, body: 'false' })

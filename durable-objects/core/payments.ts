@@ -1,0 +1,10 @@
+// Gives an object's payments their clock and their log.
+
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { Payments } from '../../protocol/core/edge/allowance/payments.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { logFailure } from './log-failure.ts'
+
+export function createPayments(env: ServiceEnv): Payments {
+  return new Payments(env, { nowMs: () => Date.now(), withDeadline, logFailure })
+}
