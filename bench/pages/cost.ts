@@ -1,4 +1,4 @@
-// The apps whose use `npm run cost` meters. scripts/cost/scenarios.ts opens one in each tab, and
+// The apps whose use `npm run cost` meters. bench/cost/scenarios.ts opens one in each tab, and
 // calls its actions as a user would.
 
 import { createRelativePositionFromTypeIndex } from 'yjs'

@@ -5,14 +5,14 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build } from 'esbuild'
 import type { JSHandle, Page } from 'playwright-core'
-import type { NewPage } from '../../bench/browser.ts'
-import type { Apps } from '../../bench/pages/cost.ts'
 import { newSecret } from '../../cli/dev-vars.ts'
 import { type EdgeBuild, packagedBuild } from '../../cli/local-edge/edge-build.ts'
 import { type MiniflareEdge, startMiniflareEdge } from '../../cli/local-edge/miniflare-edge.ts'
 import { createIdentitySecret, createToken } from '../../client/core/login/create-token.ts'
-import { dist, root } from '../paths.ts'
-import { workerBundle } from '../source-edge.ts'
+import { dist, root } from '../../scripts/paths.ts'
+import { workerBundle } from '../../scripts/source-edge.ts'
+import type { NewPage } from '../browser.ts'
+import type { Apps } from '../pages/cost.ts'
 
 const TOKEN_SECRET = newSecret()
 const IDENTITY_SECRET = newSecret()

@@ -12,21 +12,16 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, parseArgs } from 'node:util'
-import { openBrowser } from '../bench/browser.ts'
-import { serveSite } from '../bench/site.ts'
-import { withDeadline } from '../protocol/core/base/promises.ts'
-import { untilTomorrowMs } from '../protocol/core/edge/allowance/account.ts'
-import { buildEdge } from './build-edge.ts'
-import { Deployment, type Stage } from './cost/deployment.ts'
-import { breakdown, type Result, type Results, sections } from './cost/report.ts'
-import {
-  IDLE_WATCH_PER_VISIT,
-  SCENARIOS,
-  type Scenario,
-  type ScenarioName,
-} from './cost/scenarios.ts'
-import { formatMarkdown } from './format-markdown.ts'
-import { dist, root } from './paths.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { untilTomorrowMs } from '../../protocol/core/edge/allowance/account.ts'
+import { buildEdge } from '../../scripts/build-edge.ts'
+import { formatMarkdown } from '../../scripts/format-markdown.ts'
+import { dist, root } from '../../scripts/paths.ts'
+import { openBrowser } from '../browser.ts'
+import { serveSite } from '../site.ts'
+import { Deployment, type Stage } from './deployment.ts'
+import { breakdown, type Result, type Results, sections } from './report.ts'
+import { IDLE_WATCH_PER_VISIT, SCENARIOS, type Scenario, type ScenarioName } from './scenarios.ts'
 
 const PAGES = ['README.md', 'docs/cost.md', 'docs/guides/documents.md']
 const SECTION = /<!-- cost (\w+) -->.*?<!-- end -->/gs

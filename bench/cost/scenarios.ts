@@ -3,10 +3,10 @@
 // cannot report a misleadingly low cost.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Apps } from '../../bench/pages/cost.ts'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { Meters } from '../../protocol/core/testing/ledger.ts'
 import { seeded } from '../../test/support/seeded-random.ts'
+import type { Apps } from '../pages/cost.ts'
 import type { Deployment, Setup, Tab } from './deployment.ts'
 
 /** Each user sends 50 messages an hour. */
