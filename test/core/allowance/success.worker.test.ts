@@ -10,9 +10,9 @@ import { LEDGER_OBJECTS } from '../../../protocol/core/edge/allowance/limits.ts'
 import type { EdgeContext } from '../../../workers/core/feature.ts'
 import { getUserPayer } from '../../../workers/core/payments.ts'
 
-/** A first login that opens mail. */
+/** A first login that opens mail. Without a login, `npm run cost` measures 42 rows and 146 kB. */
 const SIGN_UP: Cost = { rows: 52, bytes: 156_000 }
-/** This is twice the rows that the cost page's heaviest visit writes. A user makes five a day. */
+/** The cost page's heaviest visits are charged 143 rows or 316 kB. A user makes five a day. */
 const HEAVIEST_VISIT: Cost = { rows: 300, bytes: 2_000_000 }
 
 afterEach(() => void vi.useRealTimers())
