@@ -26,6 +26,20 @@ const OBJECT_FEATURES = 'durable-objects/features.ts'
 const BACKEND_CLIENT = 'client/features/server/member/backend-client.ts'
 const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
+/**
+ * The entry points import these instead of containing them, so that an application can audit and
+ * update them. The package's other dependencies are the client's. They cannot all be listed here,
+ * because the bundled `ipns` needs another version of `multiformats`.
+ */
+const LIBRARIES = [
+  '@valibot/to-json-schema',
+  'drizzle-orm',
+  'hono',
+  'jose',
+  'partyserver',
+  'valibot',
+]
+
 export const rootConfig = unstable_readConfig({ config: join(root, 'wrangler.toml') })
 const BINDINGS: readonly { name: string; class_name: string }[] =
   rootConfig.durable_objects.bindings
@@ -123,6 +137,7 @@ export async function buildEdge(): Promise<void> {
   const folder = join(dist, 'edge')
   const { outputFiles, metafile } = await build({
     ...options,
+    external: [...options.external, ...LIBRARIES],
     plugins: [entries, externalBackend],
     entryPoints: Object.keys(ENTRIES).map((name) => ({ in: `entry:${name}`, out: name })),
     outdir: folder,
@@ -140,14 +155,20 @@ export async function buildEdge(): Promise<void> {
     add(relative(folder, path), text)
   }
 
-  // The feature `server` can be deleted like any other.
-  const backend = existsSync(join(root, BACKEND_CLIENT)) ? await bundleBackend() : undefined
-  if (backend !== undefined) {
-    add(BACKEND_MODULE, backend.text)
+  const sources = Object.keys(metafile.inputs)
+  const addBundle = (name: string, bundle: Bundle) => {
+    add(name, bundle.text)
+    sources.push(...bundle.sources)
   }
 
-  add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
-  add('test-platform.mjs', await singleFile('workers/core/testing/platform.ts', 'esm'))
+  // The feature `server` can be deleted like any other.
+  if (existsSync(join(root, BACKEND_CLIENT))) {
+    addBundle(BACKEND_MODULE, await bundleBackend())
+  }
+
+  // These are the parts of `waypost/test`, which cli/local-edge/edge-build.ts puts together.
+  addBundle('test-edge.cjs', await singleFile('entry:worker', { format: 'cjs' }))
+  addBundle('test-platform.mjs', await singleFile('workers/core/testing/platform.ts'))
 
   add('wrangler.json', `${JSON.stringify(packagedConfig(), null, 2)}\n`)
   add('index.d.ts', declarations(ALL_CLASSES))
@@ -157,7 +178,6 @@ export async function buildEdge(): Promise<void> {
     add(`feature-${name}.d.ts`, 'export {}\n')
   }
 
-  const sources = [...Object.keys(metafile.inputs), ...(backend?.sources ?? [])]
   add('LICENSES.txt', licensesOf([...sources, ...(await dashboardSources())]))
   replaceFolder(folder, files)
 
@@ -200,18 +220,9 @@ function packagedConfig() {
  * Bundles the backend's client, which is larger than all the rest of the edge. It imports nothing,
  * so that a deploy can upload it as a module of its own. wrangler does not minify such a module.
  */
-async function bundleBackend(): Promise<{ text: string; sources: readonly string[] }> {
-  const { outputFiles, metafile } = await build({
-    ...options,
-    entryPoints: [BACKEND_CLIENT],
-    splitting: false,
-    minify: true,
-    metafile: true,
-    write: false,
-  })
-
-  const text = outputFiles.map((file) => file.text).join('')
-  return { text: withPrivateYjs(text), sources: Object.keys(metafile.inputs) }
+async function bundleBackend(): Promise<Bundle> {
+  const { text, sources } = await singleFile(BACKEND_CLIENT, { minify: true })
+  return { text: withPrivateYjs(text), sources }
 }
 
 const externalBackend: Plugin = {
@@ -224,17 +235,28 @@ const externalBackend: Plugin = {
   },
 }
 
-/** Bundles a part of `waypost/test`. cli/local-edge/edge-build.ts puts the parts together. */
-async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string> {
-  const single = {
-    entryPoints: [entry],
-    splitting: false,
-    format,
-    plugins: [entries],
-  }
+interface Bundle {
+  readonly text: string
+  readonly sources: readonly string[]
+}
 
-  const { outputFiles } = await build({ ...options, ...single, write: false })
-  return outputFiles.map(({ text }) => text).join('')
+/** Bundles an entry together with its dependencies. */
+async function singleFile(
+  entry: string,
+  output: Pick<BuildOptions, 'format' | 'minify'> = {},
+): Promise<Bundle> {
+  const { outputFiles, metafile } = await build({
+    ...options,
+    ...output,
+    entryPoints: [entry],
+    plugins: [entries],
+    splitting: false,
+    metafile: true,
+    write: false,
+  })
+
+  const text = outputFiles.map((file) => file.text).join('')
+  return { text, sources: Object.keys(metafile.inputs) }
 }
 
 async function dashboardSources(): Promise<readonly string[]> {

@@ -1,9 +1,8 @@
-// The built edge that ships with the package: its files, its configuration, and how to run it.
+// The built edge that ships with the package: its files and its configuration.
 
-import { readdirSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { WAYPOST_FOLDER } from '../tools.ts'
-import { type HostOptions, type RunningWorker, startMiniflare } from './miniflare.ts'
 
 export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
@@ -26,33 +25,6 @@ export interface EdgeConfig {
 
 export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8')) as EdgeConfig
-
-export interface LocalEdgeOptions extends HostOptions {
-  /** The Worker's name, under which its objects are stored. */
-  readonly name: string
-  readonly port: number
-  readonly stateFolder: string
-  /** Settings and secrets that override the defaults. */
-  readonly vars: Readonly<Record<string, string | number>>
-}
-
-export function startPackagedEdge({
-  name,
-  vars,
-  ...options
-}: LocalEdgeOptions): Promise<RunningWorker> {
-  const read = (file: string) => readFileSync(join(BUILT_EDGE, file), 'utf8')
-  const scripts = readdirSync(BUILT_EDGE).filter((file) => file.endsWith('.js'))
-  const modules = Object.fromEntries(scripts.map((file) => [file, read(file)]))
-
-  const defaults = edgeConfig()
-  return startMiniflare({
-    ...options,
-    config: { ...defaults, name, vars: { ...defaults.vars, ...vars } },
-    assetsFolder: BUILT_ASSETS,
-    modules,
-  })
-}
 
 // ---- copies of Yjs ------------------------------------------------------------------------------
 

@@ -8,13 +8,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newSecret } from '../../cli/dev-vars.ts'
-import { startPackagedEdge } from '../../cli/local-edge/local-edge.ts'
 import type { RunningWorker } from '../../cli/local-edge/miniflare.ts'
 import { type ConnectionSettings, configure } from '../../client/features/connections/index.ts'
 import { openTopic, type Topic } from '../../client/features/topics/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import type { Tier, TourPeer } from '../../dashboard/tour/state.ts'
+import { startPackagedEdge } from './edge.ts'
 import { DEADLINE_MS } from './narrator.ts'
 import { ONION_NETWORK, type OnionProcess, startOnionProcess } from './onion.ts'
 
@@ -105,13 +105,7 @@ export class Network {
       ICE_SERVERS: '[]',
     }
 
-    this.#edge = await startPackagedEdge({
-      handlesSignals: true,
-      port: this.port,
-      stateFolder,
-      name: 'demo',
-      vars,
-    })
+    this.#edge = await startPackagedEdge(this.port, stateFolder, vars)
     this.onionProcess ??= startOnionProcess(this.url)
   }
 

@@ -95,6 +95,7 @@ describe('the package', () => {
       /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|js\.map|d\.ts)|wrangler\.json|LICENSES\.txt)$/,
       /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
       /^examples\/[\w./[\]-]+$/,
+      /^scripts\/node\/package\.json$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
       /^client\/experimental\/peer\/(?:Containerfile|waypost-peer\.service)$/,
       /^docs\/(?!decisions\/|index\.md)[\w/-]+\.md$/,
@@ -123,7 +124,7 @@ describe('the package', () => {
   })
 
   it('imports only its declared dependencies', () => {
-    const scripts = files.filter((path) => /^dist\/(?:chunks|cli|client)\/.*\.js$/.test(path))
+    const scripts = files.filter((path) => /^dist\/(?:chunks|cli|client|edge)\/.*\.js$/.test(path))
     const sources = parse(
       Object.fromEntries(
         scripts.map((path) => [path.replace(/js$/, 'ts'), readFileSync(join(root, path), 'utf8')]),
@@ -132,12 +133,20 @@ describe('the package', () => {
 
     const foreign = sources.flatMap((source) =>
       importsOf(source)
-        .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:)/.test(specifier))
+        .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:|cloudflare:)/.test(specifier))
         .map(({ specifier }) => packageOf(specifier)),
     )
 
     // Miniflare is not imported, but required from a folder that the command chooses.
     expect([...new Set(foreign), 'miniflare'].sort()).toEqual([...DEPENDENCIES, ...PEERS].sort())
+  })
+
+  it("bundles none of the edge's libraries into its entry points", () => {
+    const maps = files.filter((path) => /^dist\/edge\/.*\.map$/.test(path))
+    const sources = maps.flatMap((path) => readJson(path).sources).join('\n')
+
+    expect(sources).toContain('workers/edge.ts')
+    expect(sources).not.toMatch(/node_modules\/(hono|drizzle-orm|partyserver|jose|@?valibot)\//)
   })
 
   it('has types that compile without `skipLibCheck`', () => {
