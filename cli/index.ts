@@ -5,7 +5,7 @@
 import { VERSION } from '../protocol/core/base/version.ts'
 import { COMMANDS } from './commands.ts'
 import { CommandError, helpHint } from './terminal.ts'
-import { isNodeRecent, NODE_VERSION_MIN, testedVersion } from './tools.ts'
+import { isNodeRecent, NODE_VERSION_MIN } from './tools.ts'
 
 const summaries = Object.entries(COMMANDS).map(
   ([name, { summary }]) => `  ${name.padEnd(10)} ${summary}\n`,
@@ -36,7 +36,7 @@ async function run(): Promise<void> {
   if (!runsOnAnyNode && !isNodeRecent()) {
     throw new CommandError(
       `This command needs Node ${NODE_VERSION_MIN} or newer, and this is ${process.versions.node}.`,
-      `Update Node, or add node@${testedVersion('node')} to your devDependencies.`,
+      'Install a newer one from nodejs.org or conda-forge.',
     )
   }
 

@@ -7,7 +7,14 @@ import { basename, delimiter, dirname, isAbsolute, join, relative, resolve, sep 
 import { ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, exampleFiles, importedPackages, writeExample } from './examples.ts'
 import { CommandError, say } from './terminal.ts'
-import { isAtLeast, NODE_VERSION_MIN, testedVersion, WAYPOST_FOLDER } from './tools.ts'
+import {
+  dependencyRange,
+  findNodePackage,
+  isAtLeast,
+  NODE_VERSION_MIN,
+  testedVersion,
+  WAYPOST_FOLDER,
+} from './tools.ts'
 
 interface PackageJson {
   readonly name?: string
@@ -16,6 +23,8 @@ interface PackageJson {
   readonly scripts?: Readonly<Record<string, string>>
   readonly dependencies?: Readonly<Record<string, string>>
   readonly devDependencies?: Readonly<Record<string, string>>
+  readonly optionalDependencies?: Readonly<Record<string, string>>
+  readonly overrides?: Readonly<Record<string, unknown>>
   readonly allowScripts?: Readonly<Record<string, boolean>>
 }
 
@@ -42,8 +51,10 @@ const LOCKFILES = {
 }
 
 /** npm and pnpm run a package's install script only if the project allows it. */
-const INSTALL_SCRIPTS = { esbuild: true, node: true, workerd: true }
+const INSTALL_SCRIPTS = { esbuild: true, workerd: true }
 const PNPM_SETTINGS = 'pnpm-workspace.yaml'
+
+const CLOUDFLARE_PLUGIN = '@cloudflare/vite-plugin'
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
 const IGNORED_WITH_NEXTJS = ['node_modules', '.next', 'next-env.d.ts', '.env.local', 'app.sqlite']
@@ -156,18 +167,25 @@ function planApp(folder: string, example: string, manager: string): App {
     files.set('vite.config.mts', viteConfig)
   }
 
+  const packages = addDependencies(folder, example, template)
+  const overrides = toolOverrides(packages.devDependencies)
+  const npmSettings = {
+    allowScripts: { ...INSTALL_SCRIPTS, ...existing?.allowScripts },
+    ...(overrides && { overrides: { ...overrides, ...existing?.overrides } }),
+  }
+
   const manifest = {
     name,
     ...(existing ?? { private: true }),
     type,
     scripts: { ...template.scripts, ...existing?.scripts },
-    ...addDependencies(folder, example, template),
-    ...(manager === 'npm' && { allowScripts: { ...INSTALL_SCRIPTS, ...existing?.allowScripts } }),
+    ...packages,
+    ...(manager === 'npm' && npmSettings),
   }
   files.set('package.json', `${JSON.stringify(manifest, null, 2)}\n`)
 
   if (manager === 'pnpm' && needsPnpmSettings(folder)) {
-    files.set(PNPM_SETTINGS, pnpmSettings(example))
+    files.set(PNPM_SETTINGS, pnpmSettings(example, overrides))
   }
 
   const devScript = template.scripts?.dev
@@ -182,7 +200,24 @@ function needsPnpmSettings(folder: string): boolean {
   return !governing.some((each) => existsSync(join(each, PNPM_SETTINGS)))
 }
 
-function pnpmSettings(example: string): string {
+/** For each package, the versions that replace those of its dependencies. */
+type Overrides = Readonly<Record<string, Versions>>
+type Versions = Readonly<Record<string, string | undefined>>
+
+/**
+ * Cloudflare's plugin pins an older wrangler and Miniflare than we test, so an app would install
+ * both twice, with two copies of workerd. The override ends when the app updates the plugin.
+ */
+function toolOverrides(tools: Versions): Overrides | undefined {
+  if ([CLOUDFLARE_PLUGIN, 'wrangler'].some((name) => tools[name] !== testedVersion(name))) {
+    return undefined
+  }
+
+  const plugin = `${CLOUDFLARE_PLUGIN}@${tools[CLOUDFLARE_PLUGIN]}`
+  return { [plugin]: { miniflare: testedVersion('miniflare'), wrangler: tools.wrangler } }
+}
+
+function pnpmSettings(example: string, overrides: Overrides = {}): string {
   const lines = ['allowBuilds:', ...Object.keys(INSTALL_SCRIPTS).map((name) => `  ${name}: true`)]
   if (example === 'edge') {
     lines.push(
@@ -191,12 +226,20 @@ function pnpmSettings(example: string): string {
     )
   }
 
+  const replacements = Object.entries(overrides).flatMap(([parent, versions]) =>
+    Object.entries(versions).map(([name, version]) => `  '${parent}>${name}': ${version}`),
+  )
+  if (replacements.length > 0) {
+    lines.push('overrides:', ...replacements)
+  }
+
   return `${lines.join('\n')}\n`
 }
 
 /**
  * Returns the folder's dependencies together with those that it lacks. We pin the tested versions,
- * because npm would choose older ones when it runs on an old Node.
+ * because npm would choose older ones when it runs on an old Node. A library that Waypost also uses
+ * gets Waypost's range, so that both share one copy.
  */
 function addDependencies(folder: string, example: string, template: PackageJson) {
   const files = exampleFiles(example)
@@ -204,12 +247,11 @@ function addDependencies(folder: string, example: string, template: PackageJson)
   const usesReact = imported.includes('react')
   const tools = [
     ...(files.has('vite.config.ts')
-      ? ['@cloudflare/vite-plugin', '@cloudflare/workers-types', 'vite']
+      ? [CLOUDFLARE_PLUGIN, '@cloudflare/workers-types', 'vite']
       : []),
     ...(files.has('worker.ts') ? ['wrangler'] : ['@types/node']),
     ...(files.has('tsconfig.json') ? ['typescript'] : []),
     ...(usesReact ? ['@types/react', '@types/react-dom'] : []),
-    ...(hasRecentNode() ? [] : ['node']),
   ]
   const libraries = [
     ...imported.filter((name) => !tools.includes(name)),
@@ -218,12 +260,12 @@ function addDependencies(folder: string, example: string, template: PackageJson)
     'waypost',
   ]
 
-  const { dependencies, devDependencies } = readPackageJson(folder) ?? {}
+  const { dependencies, devDependencies, optionalDependencies } = readPackageJson(folder) ?? {}
   const installed = { ...dependencies, ...devDependencies }
   const findSpecifier = (name: string) =>
     name === 'waypost'
       ? ownSpecifier(folder)
-      : (template.dependencies?.[name] ?? testedVersion(name))
+      : (template.dependencies?.[name] ?? dependencyRange(name) ?? testedVersion(name))
   const pinMissing = (names: readonly string[]) => {
     const missing = names.filter((name) => !(name in installed)).sort()
     return Object.fromEntries(missing.map((name) => [name, findSpecifier(name)]))
@@ -232,13 +274,39 @@ function addDependencies(folder: string, example: string, template: PackageJson)
   return {
     dependencies: { ...dependencies, ...pinMissing(libraries) },
     devDependencies: { ...devDependencies, ...pinMissing(tools) },
+    ...(needsNode(folder) && {
+      optionalDependencies: { ...nodeDependency(), ...optionalDependencies },
+    }),
   }
 }
 
-function hasRecentNode(): boolean {
+function machineNodeVersion(): string {
   const env = { ...process.env, PATH: MACHINE_PATH }
   const { stdout } = spawnSync('node', ['--version'], { env, encoding: 'utf8' })
-  return isAtLeast(stdout?.trim().replace(/^v/, '') ?? '0', NODE_VERSION_MIN)
+  return stdout?.trim().replace(/^v/, '') ?? '0'
+}
+
+function needsNode(folder: string): boolean {
+  const { dependencies, devDependencies } = readPackageJson(folder) ?? {}
+  const hasOwnNode = 'node' in { ...dependencies, ...devDependencies }
+
+  return !hasOwnNode && !isAtLeast(machineNodeVersion(), NODE_VERSION_MIN)
+}
+
+/**
+ * An app's Node must come back with every installation, so it cannot be conda-forge's. This package
+ * has no install script, the app's lockfile records its hash, and other platforms skip it.
+ */
+function nodeDependency(): Versions {
+  const nodePackage = findNodePackage()
+  if (nodePackage === undefined) {
+    throw new CommandError(
+      `wrangler needs Node ${NODE_VERSION_MIN} or newer, and this is ${machineNodeVersion()}.`,
+      'Install a newer one from nodejs.org or conda-forge.',
+    )
+  }
+
+  return Object.fromEntries([nodePackage])
 }
 
 /**
@@ -298,8 +366,11 @@ function findPackageManager(folder: string): string {
 
 function install(apps: readonly App[], manager: string): void {
   say(`Installing with ${manager}. This downloads several hundred megabytes …`)
-  if (!hasRecentNode()) {
-    say("This machine's Node is too old for wrangler, so the app gets its own copy.")
+  if (apps.some(({ folder }) => needsNode(folder))) {
+    say(
+      `Node ${machineNodeVersion()} is too old for wrangler, so the app gets a third party's copy,\n` +
+        `${findNodePackage()?.join('@')}. Remove that package once you have updated Node.`,
+    )
   }
 
   // In CI, pnpm would otherwise refuse to add the new packages to its lockfile.

@@ -9,12 +9,26 @@ export const WAYPOST_FOLDER = dirname(
   createRequire(import.meta.url).resolve('waypost/package.json'),
 )
 
+const readManifest = (folder: string) =>
+  JSON.parse(readFileSync(join(WAYPOST_FOLDER, folder, 'package.json'), 'utf8'))
+
 /** Returns the version of the given package that Waypost's own tests use. */
 export function testedVersion(name: string): string | undefined {
   // Packages that only the examples use, such as React, are listed in their own manifest.
-  const versionIn = (manifest: string) =>
-    JSON.parse(readFileSync(join(WAYPOST_FOLDER, manifest), 'utf8')).devDependencies[name]
-  return versionIn('package.json') ?? versionIn('examples/package.json')
+  return readManifest('.').devDependencies[name] ?? readManifest('examples').devDependencies[name]
+}
+
+/** Returns the versions that Waypost accepts, if it depends on the given package. */
+export function dependencyRange(name: string): string | undefined {
+  return readManifest('.').dependencies[name]
+}
+
+/** Returns the npm package that contains Node for this platform, if there is one. */
+export function findNodePackage(): [name: string, version: string] | undefined {
+  const platform = `${process.platform.replace('win32', 'win')}-${process.arch}`
+  const packages = Object.entries<string>(readManifest('scripts/node').optionalDependencies)
+
+  return packages.find(([name]) => name.endsWith(`-${platform}`))
 }
 
 /** Returns the folder of the package that code in the folder `from` would import. */

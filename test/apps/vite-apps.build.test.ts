@@ -4,6 +4,7 @@ import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, inject, it } from 'vitest'
 import { edgeConfig } from '../../cli/local-edge/local-edge.ts'
+import { testedVersion } from '../../cli/tools.ts'
 import { TestBrowser } from '../support/pages/browser.ts'
 import {
   expectGreetings,
@@ -21,11 +22,33 @@ beforeAll(async () => {
 })
 afterAll(() => browser?.close())
 
+/** `installed` has an entry `name@version` for each copy of a package. */
+function expectSingleCopies(installed: readonly string[]): void {
+  const copiesOf = (name: string) => installed.filter((each) => each.startsWith(`${name}@`))
+
+  for (const name of ['wrangler', 'miniflare']) {
+    expect(copiesOf(name)).toEqual([`${name}@${testedVersion(name)}`])
+  }
+
+  const libraries = ['hono', 'drizzle-orm', 'partyserver', 'jose', 'valibot', '@noble/hashes']
+  for (const name of ['workerd', ...libraries]) {
+    expect(copiesOf(name), name).toHaveLength(1)
+  }
+}
+
 it("turns an empty folder into a chat with the README's commands", INSTALLING, async () => {
   await using stack = new AsyncDisposableStack()
   const app = new UserProject(stack)
   app.write('package.json', '{}')
   await app.run(`npm install "${inject('packed').tarball}" && npx waypost init`)
+
+  const { packages } = JSON.parse(app.read('package-lock.json'))
+  expectSingleCopies(
+    Object.entries<{ version: string }>(packages).map(
+      ([path, { version }]) => `${path.replace(/.*node_modules\//, '')}@${version}`,
+    ),
+  )
+
   app.write('.dev.vars', `PLANTED=${SECRET}\n`)
   app.write(
     'worker.ts',
@@ -50,6 +73,17 @@ it("turns an empty folder into a chat with the README's commands", INSTALLING, a
   await stop()
 
   await app.expectSafeDeploy('npm run deploy --')
+})
+
+it('creates an app with pnpm that has one copy of each tool and library', INSTALLING, async () => {
+  await using stack = new AsyncDisposableStack()
+  const app = new UserProject(stack)
+  app.write('package.json', '{}')
+  await app.usePnpm()
+  await app.run(`pnpm add "${inject('packed').tarball}" && npx waypost init chat`)
+
+  const [packages = ''] = app.read('chat/pnpm-lock.yaml').split('\nsnapshots:')
+  expectSingleCopies(packages.match(/(?<=^ {2}'?)[@\w][^':]+/gm) ?? [])
 })
 
 /** These seven lines are all that docs/guides/own-worker.md asks of an existing app. */

@@ -63,8 +63,16 @@ it.each(['main.ts', 'vite.config.js', 'wrangler.toml'])(
 it("adds Node only if the machine's is too old", async () => {
   await Promise.all([init('old', 'v22.18.0'), init('recent', 'v22.19.0')])
 
-  expect(readJson('old/package.json').devDependencies).toHaveProperty('node')
-  expect(readJson('recent/package.json').devDependencies).not.toHaveProperty('node')
+  const added = Object.keys(readJson('old/package.json').optionalDependencies)
+  expect(added).toEqual([expect.stringMatching(`^node-.+-${process.arch}$`)])
+  expect(readJson('recent/package.json')).not.toHaveProperty('optionalDependencies')
+})
+
+it('does not override the tools of a project that has chosen its own wrangler', async () => {
+  project.write('chosen/package.json', JSON.stringify({ devDependencies: { wrangler: '4' } }))
+  await init('chosen')
+
+  expect(readJson('chosen/package.json')).not.toHaveProperty('overrides')
 })
 
 it("names an edge's Worker after the app around it", async () => {
