@@ -71,12 +71,28 @@ describe('the dependencies', () => {
 
   // An alias such as `npm:yjs@13.6.0` installs a second version of a package.
   const wanted = Object.fromEntries(
-    listed.map(([name, version]) => [name, version.replace(/^npm:.+@/, '')]),
+    listed.map(([name, version]) => [name, version.replace(/^npm:.+@|^[~^]/, '')]),
   )
 
-  it('pins every dependency to an exact version', () => {
-    for (const [name, version] of Object.entries(wanted)) {
-      expect(version, name).toMatch(/^\d+\.\d+\.\d+(?:-[\w.]+)?$/)
+  it('pins the tools, and gives published dependencies a compatible range', () => {
+    for (const [name, version] of listed) {
+      expect(wanted[name], name).toMatch(/^\d+\.\d+\.\d+(?:-[\w.]+)?$/)
+      expect(/^[~^]/.test(version), name).toBe(!(name in devDependencies))
+    }
+  })
+
+  it('has no script that runs when an application installs the package', () => {
+    const hooks = ['preinstall', 'install', 'postinstall', 'prepare']
+    expect(hooks.filter((name) => name in manifest.scripts)).toEqual([])
+  })
+
+  it("locks npm's copy of Node by its hash for each platform", () => {
+    const { packages } = readJson('scripts/node/package-lock.json')
+    const platforms = readJson('scripts/node/package.json').optionalDependencies
+
+    for (const [name, version] of Object.entries(platforms)) {
+      const integrity = expect.stringMatching(/^sha512-/)
+      expect(packages[`node_modules/${name}`], name).toMatchObject({ version, integrity })
     }
   })
 
@@ -89,16 +105,26 @@ describe('the dependencies', () => {
     }
   })
 
-  // An installed client needs only lattice cryptography, the formats of DHT content, and their own
-  // dependencies. The dependencies of Node peers are optional.
-  it('has only cryptography and content formats as runtime dependencies', () => {
+  // The dependencies of Node peers are optional.
+  it("depends only on cryptography, the formats of DHT content and the edge's libraries", () => {
     const lattices = ['ciphers', 'curves', 'hashes', 'post-quantum'].map((name) => `@noble/${name}`)
     const formats = ['@ipld/dag-pb', 'ipfs-unixfs', 'multiformats']
-    const theirs = ['protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
-    expect(Object.keys(runtime).sort()).toEqual([...lattices, ...formats].sort())
+    const edge = [
+      'drizzle-orm',
+      'hono',
+      'jose',
+      'partyserver',
+      'valibot',
+      '@valibot/to-json-schema',
+    ]
+    const ours = [...lattices, ...formats, ...edge]
+    expect(Object.keys(runtime).sort()).toEqual(ours.sort())
+
+    const ofFormats = ['protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
+    const ofPartyserver = ['@cloudflare/workers-types', 'partyserver/node_modules/nanoid']
     const installed = Object.entries(lock.packages).filter(([, entry]) => isRuntime(entry))
     expect(installed.map(([folder]) => folder).sort()).toEqual(
-      [...lattices, ...formats, ...theirs].map((name) => `node_modules/${name}`).sort(),
+      [...ours, ...ofFormats, ...ofPartyserver].map((name) => `node_modules/${name}`).sort(),
     )
   })
 

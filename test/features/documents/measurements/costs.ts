@@ -1,8 +1,8 @@
 // Measures what documents cost at the edge, with real clients in the production-like mode. The
 // meters cover everything that the clients cause, including logins, mailboxes and monitoring.
 //
-//   npx node test/features/documents/measurements/costs.ts idle 500
-//   npx node test/features/documents/measurements/costs.ts typists 30
+//   node test/features/documents/measurements/costs.ts idle 500
+//   node test/features/documents/measurements/costs.ts typists 30
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
