@@ -24,8 +24,8 @@ export interface ObjectFeature {
    * Imports the feature's `CompatServer`, when compat/compat-object.ts starts one of its objects.
    */
   loadCompatServer?(): Promise<new (ctx: DurableObjectState, env: never) => object>
-  /** Called when an object that clients connect to starts. */
-  createPeerGuard?(host: SocketHost, recipient: BanRecipient | undefined): PeerGuard
+  /** Called when an object that serves peers starts. Only one feature may have this hook. */
+  createBanPolicy?(host: SocketHost, recipient: BanRecipient | undefined): BanPolicy
   /**
    * Says whether a grant has been revoked. If it is still valid, the feature must remember which
    * object asked, and call its `recheckSockets` (sockets/socket-object.ts) at the user's next
@@ -110,7 +110,7 @@ export interface BanRecipient {
 }
 
 /** Watches the peers of one object, and decides which of them are banned. */
-export interface PeerGuard {
+export interface BanPolicy {
   /** From this time on, a `BanRecipient` could miss a ban until `onPeerActive` is called. */
   readonly checkAtMs: number
   /** Closes the sockets of the peers that are banned now. Resolves to false if that has failed. */

@@ -7,20 +7,27 @@ import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { logFailure } from './log-failure.ts'
 import { suite } from './native-suite.ts'
+import type { Sockets } from './sockets/sockets.ts'
 
 /**
  * Returns the response to a `passWanted` frame: a new pass, or a refusal if the edge's secret is
- * invalid or unavailable.
+ * invalid or unavailable. Resolves to undefined if the peer gets no response.
  */
 export async function renewedPassFrame(
   secrets: PassSecrets,
-  network: string,
+  sockets: Pick<Sockets<unknown>, 'network' | 'wereAdmittedUnderOwnSettings'>,
   subject: Uint8Array,
-): Promise<Uint8Array> {
+): Promise<Uint8Array | undefined> {
+  // During a deployment, the Worker that admitted this peer may have had other settings, such as
+  // another PASS_SECRET. We must not vouch for the peer under ours.
+  if (!sockets.wereAdmittedUnderOwnSettings) {
+    return undefined
+  }
+
   try {
     const { current } = await keyRing(suite.hash, secrets)
     const claims = { subject, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
-    const pass = await mintPass(suite.hash, current, network, claims)
+    const pass = await mintPass(suite.hash, current, sockets.network, claims)
 
     return encode({ kind: 'pass', pass })
   } catch (error) {

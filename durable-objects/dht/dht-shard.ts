@@ -1,10 +1,10 @@
-// The Durable Object that hosts one shard of the distributed hash table (DHT). The Worker passes it
-// clients' requests through `execute`, and its children ask it for the records from before its
-// split.
+// The Durable Object of one shard of the distributed hash table (DHT). It puts and gets the records
+// whose keys begin with its prefix. When it outgrows its limits, it splits: its children take over
+// its keys, and ask it for the records from before the split.
 //
-// The state machine in protocol/dht/shard/machine.ts makes all decisions. This class provides it
-// with storage and an alarm, and forwards its calls to the parent shard. Cloudflare holds back
-// responses until preceding writes are durable, so this class never has to await a write.
+// `ShardMachine` (protocol/dht/README.md) makes the decisions. This class gives it storage and an
+// alarm, and carries its calls to the parent shard. Cloudflare holds back responses until earlier
+// writes are durable, so this class never has to await a write.
 
 import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
@@ -21,11 +21,11 @@ import type {
 } from '../../protocol/dht/shard/types.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Alarm } from '../core/alarm.ts'
+import { createBanPolicy } from '../core/ban-policy.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { logFailure } from '../core/log-failure.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { retryOnce } from '../core/object-calls.ts'
-import { PeerGuards } from '../core/peer-guards.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
 /**
@@ -58,43 +58,29 @@ interface LoadedShard {
 }
 
 export class DhtShard extends EdgeObject<ShardEnv> {
-  readonly #config: ShardConfig
+  readonly #config: ShardConfig = fixedLimits(SHARD_LIMITS, this.env)
   /** Undefined in the object that the health check probes, which is not a shard. */
-  readonly #address: ShardAddress | undefined
-  readonly #store: SqliteShardStore
-  readonly #alarm: Alarm
+  readonly #address = parseShardName(this.ctx.id.name)
+  readonly #store = new SqliteShardStore(this.ctx.storage)
+  /** A shard that has stored something may still have an alarm from an earlier instance. */
+  readonly #alarm = new Alarm(this.ctx, { mayBePending: this.#store.hasBeenWritten })
+  readonly #reporter = this.#createReporter()
+  readonly #banPolicy = createBanPolicy({
+    ctx: this.ctx,
+    env: this.env,
+    network: this.#address?.network ?? '',
+    close() {}, // A shard only reports offences, and has no sockets to close.
+  })
   #loaded: LoadedShard | undefined
-  /** Counts refused writes against the peers that sent them. */
-  readonly #guards: PeerGuards
-  /** Sends the monitor's reports to the metrics service. */
-  readonly #reporter: MetricsReporter
   #requestCount = 0
   #storeFailures = 0
 
-  constructor(ctx: DurableObjectState, env: ShardEnv) {
-    super(ctx, env)
-    this.#config = fixedLimits(SHARD_LIMITS, env)
-    this.#address = parseShardName(ctx.id.name)
-    this.#store = new SqliteShardStore(ctx.storage)
+  // ---- put and get ------------------------------------------------------------------------------
 
-    // A shard that has stored something may still have an alarm from an earlier instance.
-    this.#alarm = new Alarm(ctx, { mayBePending: this.#store.hasBeenWritten })
-
-    const { network = '', region = '', prefix = '' } = this.#address ?? {}
-
-    // The DHT can be copied to further regions. Only those copies have a region in their names.
-    const isReplica = region !== ''
-    const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
-    this.#reporter = new MetricsReporter(env, source, () => {
-      const { machine, monitor } = this.#loadOnce()
-      return monitor.report(machine.gauges(), isReplica)
-    })
-
-    // A shard has no sockets, so there is nothing to close when a peer is banned.
-    this.#guards = new PeerGuards({ ctx, env, network, close: () => {} })
-  }
-
-  /** Executes verified requests in order, in one transaction. */
+  /**
+   * Executes puts, gets and the other requests in order, in one transaction. The Worker has already
+   * verified them. If the shard has split, it answers `moved`, and the Worker asks a child.
+   */
   execute(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]> {
     this.#requestCount += requests.length
 
@@ -112,6 +98,59 @@ export class DhtShard extends EdgeObject<ShardEnv> {
     })
   }
 
+  /** Counts the answers in the metrics, and reports each refused write against its sender. */
+  #recordAnswers(
+    requests: readonly ShardRequest[],
+    answers: readonly ShardAnswer[],
+    payer: Payer,
+  ): void {
+    this.#loadOnce().monitor.recordAnswers(requests, answers)
+
+    for (const [index, answer] of answers.entries()) {
+      if (answer.kind !== 'refused') {
+        continue
+      }
+
+      const writer = findWriter(requests[index])
+      if (writer !== undefined) {
+        this.#banPolicy.onDropped(writer, answer.reason, payer)
+      }
+    }
+  }
+
+  // ---- split ------------------------------------------------------------------------------------
+
+  /** Tells the parent about splits at or below this shard. It arrives there as `childSplit`. */
+  async #reportSplit(parent: string, prefixes: readonly string[]): Promise<void> {
+    let ok = true
+    try {
+      await this.#getShard(parent).childSplit(prefixes)
+    } catch (error) {
+      logParentFailure(error)
+      ok = false // The machine repeats the report after a backoff.
+    }
+
+    this.#dispatch({ kind: 'splitReported', prefixes, ok }, 'edge')
+  }
+
+  /** Called by a child shard to report that it or its descendants have split. */
+  childSplit(prefixes: readonly string[]): void {
+    this.#dispatch({ kind: 'childSplit', prefixes }, 'edge')
+  }
+
+  /** Asks the parent for records from before its split. It arrives there as `lookUp`. */
+  async #queryParent(
+    token: number,
+    parent: string,
+    lookups: readonly ShardLookup[],
+  ): Promise<void> {
+    // If the parent fails twice, the machine gets no answer and tells its callers to retry.
+    const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
+    const answer = await retryOnce(lookUp).catch(logParentFailure)
+
+    this.#dispatch({ kind: 'parentAnswered', token, answer }, 'edge')
+  }
+
   /**
    * Called by a child shard to read records from before the split. Resolves to undefined if the
    * child should retry later.
@@ -122,10 +161,12 @@ export class DhtShard extends EdgeObject<ShardEnv> {
     )
   }
 
-  /** Called by a child shard to report that it or its descendants have split. */
-  childSplit(prefixes: readonly string[]): void {
-    this.#dispatch({ kind: 'childSplit', prefixes }, 'edge')
+  #getShard(prefix: string): ParentShard {
+    const { network, region } = this.#requireAddress()
+    return this.env.SHARDS.getByName(shardObjectName(network, prefix, region))
   }
+
+  // ---- expire -----------------------------------------------------------------------------------
 
   /** Sweeps expired rows a page at a time, and repeats any split report that is due. */
   override async alarm(): Promise<void> {
@@ -144,43 +185,7 @@ export class DhtShard extends EdgeObject<ShardEnv> {
     }
   }
 
-  /**
-   * Returns statistics for the health check and for tests. It writes nothing, so probing does not
-   * create a shard.
-   */
-  probe() {
-    const counts = { requests: this.#requestCount, storeFailures: this.#storeFailures }
-    if (this.#address === undefined) {
-      return counts
-    }
-
-    const { machine } = this.#loadOnce()
-    return { ...machine.stats(Date.now()), ...counts }
-  }
-
-  #requireAddress(): ShardAddress {
-    if (this.#address === undefined) {
-      throw new TypeError('the name of this object is not a shard name')
-    }
-
-    return this.#address
-  }
-
-  /** Reads the shard's state from storage on first use. */
-  #loadOnce(): LoadedShard {
-    if (this.#loaded === undefined) {
-      const machine = new ShardMachine<ReplyToWorker, ReplyToChild>(
-        this.#requireAddress().prefix,
-        this.#store,
-        this.#config,
-        Math.random,
-      )
-      const monitor = new ShardMonitor(this.#reporter.everyMs, machine, Date.now())
-      this.#loaded = { machine, monitor }
-    }
-
-    return this.#loaded
-  }
+  // ---- the machine and its effects --------------------------------------------------------------
 
   /**
    * Passes an input to the machine and performs its effects. `payer` is charged for the resulting
@@ -197,27 +202,6 @@ export class DhtShard extends EdgeObject<ShardEnv> {
     }
   }
 
-  /** Counts the answers in the metrics, and reports each refused write against its sender. */
-  #recordAnswers(
-    requests: readonly ShardRequest[],
-    answers: readonly ShardAnswer[],
-    payer: Payer,
-  ): void {
-    this.#loadOnce().monitor.recordAnswers(requests, answers)
-
-    for (const [index, answer] of answers.entries()) {
-      if (answer.kind !== 'refused') {
-        continue
-      }
-
-      const writer = findWriter(requests[index])
-      if (writer !== undefined) {
-        this.#guards.onDropped(writer, answer.reason, payer)
-      }
-    }
-  }
-
-  /** Performs the effects of one input. */
   #perform(effects: readonly ShardEffect<ReplyToWorker, ReplyToChild>[]): void {
     // If Cloudflare has refused a write, `storeFailed` comes first, and we pass its error on with
     // the answers that follow.
@@ -254,33 +238,57 @@ export class DhtShard extends EdgeObject<ShardEnv> {
     }
   }
 
-  async #queryParent(
-    token: number,
-    parent: string,
-    lookups: readonly ShardLookup[],
-  ): Promise<void> {
-    // If the parent fails twice, the machine gets no answer and tells its callers to retry.
-    const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
-    const answer = await retryOnce(lookUp).catch(logParentFailure)
-
-    this.#dispatch({ kind: 'parentAnswered', token, answer }, 'edge')
-  }
-
-  async #reportSplit(parent: string, prefixes: readonly string[]): Promise<void> {
-    let ok = true
-    try {
-      await this.#getShard(parent).childSplit(prefixes)
-    } catch (error) {
-      logParentFailure(error)
-      ok = false // The machine repeats the report after a backoff.
+  /** Reads the shard's state from storage on first use. */
+  #loadOnce(): LoadedShard {
+    if (this.#loaded === undefined) {
+      const machine = new ShardMachine<ReplyToWorker, ReplyToChild>(
+        this.#requireAddress().prefix,
+        this.#store,
+        this.#config,
+        Math.random,
+      )
+      const monitor = new ShardMonitor(this.#reporter.everyMs, machine, Date.now())
+      this.#loaded = { machine, monitor }
     }
 
-    this.#dispatch({ kind: 'splitReported', prefixes, ok }, 'edge')
+    return this.#loaded
   }
 
-  #getShard(prefix: string): ParentShard {
-    const { network, region } = this.#requireAddress()
-    return this.env.SHARDS.getByName(shardObjectName(network, prefix, region))
+  #requireAddress(): ShardAddress {
+    if (this.#address === undefined) {
+      throw new TypeError('the name of this object is not a shard name')
+    }
+
+    return this.#address
+  }
+
+  // ---- metrics ----------------------------------------------------------------------------------
+
+  #createReporter(): MetricsReporter {
+    const { network = '', region = '', prefix = '' } = this.#address ?? {}
+
+    // The DHT can be copied to further regions. Only those copies have a region in their names.
+    const isReplica = region !== ''
+    const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
+
+    return new MetricsReporter(this.env, source, () => {
+      const { machine, monitor } = this.#loadOnce()
+      return monitor.report(machine.gauges(), isReplica)
+    })
+  }
+
+  /**
+   * Returns statistics for the health check and for tests. It writes nothing, so probing does not
+   * create a shard.
+   */
+  probe() {
+    const counts = { requests: this.#requestCount, storeFailures: this.#storeFailures }
+    if (this.#address === undefined) {
+      return counts
+    }
+
+    const { machine } = this.#loadOnce()
+    return { ...machine.stats(Date.now()), ...counts }
   }
 }
 

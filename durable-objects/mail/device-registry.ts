@@ -6,6 +6,8 @@
 // rows of their own, because in a list of limited length, later removals would push out an old
 // tombstone and so let its device back in.
 
+import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
+import { NEW_DEVICE_COST, ONE_ROW_COST } from '../../protocol/mail/cost.ts'
 import { MAIL_UNREADABLE_IDS_MAX } from '../../protocol/mail/limits.ts'
 import {
   activeDevices,
@@ -22,6 +24,7 @@ import {
   unremovedDevices,
   usesMailbox,
 } from '../../protocol/mail/mailbox/devices.ts'
+import type { MailboxContext } from './context.ts'
 
 const TABLE_KEY = 'roster'
 const UNREADABLE_KEY = 'unreadable'
@@ -37,14 +40,18 @@ interface Tombstone {
   readonly loggedInAtMs?: number | undefined
 }
 
+type Preview = Enrolment & { readonly needsWrite: boolean }
+
 /** Senders see a user as signed out if `removedAtMs` is set. With this value, it is not recent. */
 const LONG_AGO_MS = 0
 
 export class DeviceRegistry {
   readonly #kv: DurableObjectStorage['kv']
+  readonly #mailbox: MailboxContext
 
-  constructor(storage: DurableObjectStorage) {
-    this.#kv = storage.kv
+  constructor(mailbox: MailboxContext) {
+    this.#kv = mailbox.ctx.storage.kv
+    this.#mailbox = mailbox
   }
 
   get table(): DeviceTable {
@@ -52,10 +59,11 @@ export class DeviceRegistry {
   }
 
   /** Everything that senders are told about the identity. */
-  listing(firstMailbox: { readonly hasPrekeys: boolean }): DeviceSummary {
+  listing(): DeviceSummary {
+    const hasPrekeys = this.#mailbox.ownerStore.newestHead() !== undefined
     const { table } = this
     const { devices, removedAtMs } = table
-    const activeIds = activeDevices(devicesWithMail(table, firstMailbox, Date.now()))
+    const activeIds = activeDevices(devicesWithMail(table, { hasPrekeys }, Date.now()))
 
     return { devices, activeIds, removedAtMs, unreadable: this.#unreadable }
   }
@@ -65,13 +73,15 @@ export class DeviceRegistry {
   }
 
   /** Records the ids of envelopes that one of the devices could not decrypt. */
-  addUnreadable(ids: readonly string[]): void {
-    const all = [...this.#unreadable, ...ids]
-    this.#kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_IDS_MAX))
+  async addUnreadable(ids: readonly string[], payer: Payer): Promise<void> {
+    if (await this.#mailbox.payments.tryToPay(payer, ONE_ROW_COST)) {
+      const all = [...this.#unreadable, ...ids]
+      this.#kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_IDS_MAX))
+    }
   }
 
   /** Returns what `enrol` would do, without writing anything. */
-  preview(request: DeviceRequest): Enrolment & { readonly needsWrite: boolean } {
+  preview(request: DeviceRequest): Preview {
     const tombstone = this.#kv.get<Tombstone>(REMOVED_PREFIX + request.id)
     if (tombstone !== undefined && !hasLoggedInAgain(request, tombstone)) {
       return { kind: 'refused', reason: 'device-removed', needsWrite: false }
@@ -84,7 +94,33 @@ export class DeviceRegistry {
     return { ...enrolment, needsWrite }
   }
 
-  enrol(request: DeviceRequest): Enrolment {
+  /** Charges for what the `preview` has found to be necessary, and writes it. */
+  async enrol(request: DeviceRequest, preview: Preview, payer: Payer): Promise<Enrolment> {
+    const { payments } = this.#mailbox
+
+    // The price of the mailbox includes its first device, which saves a first login one call.
+    if (this.table.devices.length === 0) {
+      return this.#write(request)
+    }
+
+    if (preview.kind !== 'known') {
+      await payments.pay(payer, NEW_DEVICE_COST)
+      return this.#write(request)
+    }
+
+    const storedDevice = this.table.devices[preview.slot]
+    const hasNewLogin = storedDevice?.loggedInAtMs !== request.loggedInAtMs
+    const isUpdatePaid = preview.needsWrite && (await payments.tryToPay(payer, ONE_ROW_COST))
+
+    // Removing a device ends the login that its entry records, so the entry must have the current
+    // login even if the payer cannot afford the update. A known device must always be able to read
+    // its mail, so if the allowance is used up, we only skip the update of its last-seen time.
+    const mustUpdate = hasNewLogin || preview.isNewToMail
+    return isUpdatePaid || mustUpdate ? this.#write(request) : preview
+  }
+
+  /** Decides again, because the table may have changed during the payment. */
+  #write(request: DeviceRequest): Enrolment {
     const enrolment = this.preview(request)
     if (enrolment.kind !== 'refused' && enrolment.needsWrite) {
       this.#kv.put(TABLE_KEY, enrolment.table)

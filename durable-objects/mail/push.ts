@@ -1,4 +1,4 @@
-// Sends a Web Push notification, without any content, to wake a mailbox's owner. relay-mailbox.ts
+// Sends a Web Push notification, without any content, to wake a mailbox's owner. envelope-queue.ts
 // calls `notify` when mail arrives while the owning device is offline. Each push starts a quiet
 // period in which no other is sent. The end of that period is stored in one row together with the
 // device's push subscription.

@@ -10,11 +10,12 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/allowance/payer.ts'
+import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import type { MemberDirectory } from '../../protocol/rooms/server/host-interface.ts'
+import type { IpAllowance, MemberDirectory } from '../../protocol/rooms/server/host-interface.ts'
 import {
   addressSlot,
   type Endpoint,
@@ -44,6 +45,8 @@ interface ConnectionCallbacks {
   beforeClose(connection: Connection, closure: Closure): void
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
   onPeerBanned(peer: Uint8Array): void
+  /** Called after all sockets have been closed for a caller admitted under other settings. */
+  onSettingsChanged(): void
   /** Called after each renewal of a lease. */
   onRenewed(): void
   /** Called when a renewal has changed the member's claims or its rights. */
@@ -56,6 +59,7 @@ export class Connections implements MemberDirectory {
   readonly sockets: LeasedSockets<Connection>
   readonly rows: MemberRows
   readonly #ctx: DurableObjectState
+  readonly #env: SocketSettings
   readonly #bySlot = new Map<number, Connection>()
   readonly #notes = new WeakMap<Member, string>()
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
@@ -68,6 +72,7 @@ export class Connections implements MemberDirectory {
     callbacks: ConnectionCallbacks,
   ) {
     this.#ctx = ctx
+    this.#env = env
     this.rows = new MemberRows(ctx, createPayments(env))
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
@@ -135,7 +140,7 @@ export class Connections implements MemberDirectory {
   }
 
   accessCheckAtMs(): number {
-    let atMs = this.sockets.bans.guards.checkAtMs
+    let atMs = this.sockets.bans.policy.checkAtMs
     for (const socket of this.sockets.all.keys()) {
       atMs = Math.min(atMs, this.sockets.leaseOf(socket)?.untilMs ?? atMs)
     }
@@ -202,6 +207,18 @@ export class Connections implements MemberDirectory {
 
   // ---- adding, saving and removing members
 
+  /** Returns how many more sockets the client's IP address may open, if that is limited. */
+  getIpAllowance({ caller }: SocketRequest): IpAllowance | undefined {
+    const ipHash = caller.address
+    const limit = getSocketsPerAddressMax(this.#env)
+    const isLimitDisabled = limit === 0
+    if (ipHash === undefined || isLimitDisabled) {
+      return undefined
+    }
+
+    return { hash: ipHash, remainingMembers: limit - this.sockets.find('address', ipHash).length }
+  }
+
   createTags(request: SocketRequest, { peer, session }: Endpoint): Tags {
     return this.sockets.createTags(request, {
       peer: toBase64url(peer),
@@ -231,6 +248,11 @@ export class Connections implements MemberDirectory {
 
   save({ member, socket }: Connection): void {
     this.sockets.save(socket, [packMember(member), this.noteOf(member)])
+  }
+
+  /** Stores the record of a member that has no socket, at that member's expense. */
+  saveAbsent(member: Member, record: Uint8Array): void {
+    this.rows.put(member.address, [this.sockets.fingerprint, record], this.payerOf(member))
   }
 
   noteOf(member: Member): string | undefined {

@@ -1,12 +1,25 @@
 // PartyKit's `Server`, adapted to a room that anyone may open. It accepts the room's sockets, keeps
-// their state across hibernation, and dispatches their events to `onMessage` and `onClose`.
+// their state across hibernation, and dispatches their events to `onJoin`, `onMessage` and
+// `onClose`. It is to a room what ../core/sockets/socket-object.ts is to the other objects.
 //
 // The workarounds here are for partyserver 0.5.10, and the tests of the signaling room check them.
 
 import { type Connection, type ConnectionContext, Server } from 'partyserver'
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
+import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
+import { type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
+import { JOIN_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
+import { type TimedAnswer, timeCall } from '../core/edge-object.ts'
+import type { Refusal } from '../core/feature.ts'
+import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import { encodeTags, PlatformStore, type Tags } from '../core/sockets/socket-store.ts'
+import type { SocketSettings } from '../core/sockets/sockets.ts'
+import { BAD_REQUEST, refuseOtherRouter, SocketRequest } from '../core/sockets/upgrade.ts'
 import { refuseNewerFormat } from '../core/storage-format.ts'
+import { tracedFetch } from '../core/tracing.ts'
+import type { Connection as MemberConnection } from './connections.ts'
 
 /** partyserver writes the object's name to this key, unless it finds it there already. */
 const NAME_KEY = '__ps_name'
@@ -23,8 +36,11 @@ interface PendingSocket {
   connection?: Connection
 }
 
-export class RoomServer<Settings> extends Server<Settings & Cloudflare.Env> {
+export abstract class RoomServer<Settings extends SocketSettings> extends Server<
+  Settings & Cloudflare.Env
+> {
   static override options = { hibernate: true }
+  protected abstract readonly sockets: LeasedSockets<MemberConnection>
   protected readonly socketStore: PlatformStore = new ConnectionStore(this.ctx, this)
   readonly #pending = new WeakMap<Request, PendingSocket>()
 
@@ -36,6 +52,36 @@ export class RoomServer<Settings> extends Server<Settings & Cloudflare.Env> {
     const { storage, id } = ctx
     const get = storage.get.bind(storage)
     Object.assign(storage, { get: async (key: string) => (key === NAME_KEY ? id.name : get(key)) })
+  }
+
+  // ---- sockets ----------------------------------------------------------------------------------
+
+  /** Called unless the peer is banned. */
+  protected abstract onJoin(join: JoinFrame, request: SocketRequest): Promise<Response>
+
+  /** Responds to a client that is turned away before its socket is accepted. */
+  protected abstract refuse(request: SocketRequest, refusal: Refusal): Response
+
+  /** Only the Worker calls this, after it has authenticated the client. */
+  override async fetch(request: Request): Promise<Response> {
+    return (
+      refuseOtherRouter(request) ??
+      tracedFetch(this.ctx, this.env, 'SignalingRoom', request, () =>
+        this.#handleUpgrade(new SocketRequest(request)),
+      )
+    )
+  }
+
+  async #handleUpgrade(request: SocketRequest): Promise<Response> {
+    this.sockets.closeExpired()
+
+    const join = parseJoinHeader(request.headers)
+    if (join === undefined) {
+      return this.refuse(request, BAD_REQUEST)
+    }
+
+    const ban = await this.sockets.bans.policy.checkPeer(join.peer)
+    return ban === undefined ? this.onJoin(join, request) : this.refuse(request, ban)
   }
 
   /** Resolves to both ends of a new socket. The object receives no other event in the meantime. */
@@ -70,6 +116,36 @@ export class RoomServer<Settings> extends Server<Settings & Cloudflare.Env> {
   override webSocketError(socket: WebSocket): Promise<void> {
     return this.webSocketClose(socket, CLOSE_ABNORMAL, '', false)
   }
+
+  // ---- the calls that every object with sockets answers (see `SocketObject`) --------------------
+
+  async renewLease(id: string, lease: Lease): Promise<boolean> {
+    return (await this.sockets.renew(id, lease)) !== 'revoked'
+  }
+
+  hasSocketsOf(userId: string): boolean {
+    return this.sockets.hasSocketsOf(userId)
+  }
+
+  recheckSockets(user: RevokedUser): boolean {
+    return this.sockets.recheckSockets(user)
+  }
+
+  timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
+    return timeCall(this, method, args)
+  }
+
+  /** Called when a peer that has joined here is banned. Resolves to false if it has failed. */
+  refreshBans(): Promise<boolean> {
+    this.sockets.closeExpired()
+    return this.sockets.bans.policy.refresh()
+  }
+}
+
+function parseJoinHeader(headers: Headers): JoinFrame | undefined {
+  const bytes = fromBase64url(headers.get(JOIN_HEADER) ?? '')
+  const frame = bytes && tryDecode(bytes)
+  return frame?.kind === 'join' ? frame : undefined
 }
 
 /**

@@ -29,7 +29,7 @@ interface ObjectSockets {
 /** A custom response, a refusal, or undefined if the socket was accepted. */
 export type AcceptResult = Response | Refusal | undefined
 
-/** Only the Worker calls `fetch`, after it has admitted the client. */
+/** Only the Worker calls `fetch`, after it has authenticated the client. */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
   protected abstract readonly sockets: ObjectSockets
   /**
@@ -38,7 +38,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
    */
   protected abstract readonly className: string
 
-  /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
+  /** Called unless the peer is banned. Accepts its socket, or returns a refusal or a response. */
   protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
 
   /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
@@ -68,7 +68,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     }
 
     const peer = fromBase64url(caller.peer)
-    return peer && this.sockets.bans.guards.checkPeer(peer)
+    return peer && this.sockets.bans.policy.checkPeer(peer)
   }
 
   #respond(upgrade: Upgrade, result: AcceptResult): Response {
@@ -100,7 +100,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   /** Called when a peer that has connected here is banned. Resolves to false if it has failed. */
   refreshBans(): Promise<boolean> {
     this.sockets.closeExpired?.()
-    return this.sockets.bans.guards.refresh()
+    return this.sockets.bans.policy.refresh()
   }
 
   /** Lets the feature that revokes tokens find out whether it must keep track of this object. */

@@ -22,13 +22,13 @@ import {
   type SocketLimitSettings,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import type { RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ConnectedPeer, Refusal, SocketHost } from '../feature.ts'
-import { PeerGuards } from '../peer-guards.ts'
+import { createBanPolicy } from '../ban-policy.ts'
+import type { BanPolicy, ConnectedPeer, Refusal, SocketHost } from '../feature.ts'
 import type { TraceSettings } from '../tracing.ts'
 import { BINDINGS_FOR_BANS } from './socket-holders.ts'
 import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { UnreadBytes } from './unread-bytes.ts'
-import type { SocketRequest, Upgrade } from './upgrade.ts'
+import { BUSY, type SocketRequest, type Upgrade } from './upgrade.ts'
 import { answerClose, closeWith, sendTo } from './websocket.ts'
 
 export interface SocketSettings extends SocketLimitSettings, TraceSettings {}
@@ -63,6 +63,8 @@ export interface SocketOptions<State> {
   onClose?(socket: WebSocket, state: State, closure: Closure): void
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
   onPeerBanned?(peer: Uint8Array): void
+  /** Called after all sockets have been closed for a caller admitted under other settings. */
+  onSettingsChanged?(): void
 }
 
 interface ClosedByObject {
@@ -167,12 +169,13 @@ export class Sockets<State> {
   // ---- accepting sockets
 
   /**
-   * Call this in the same task as `add`. It closes the sockets that were admitted under other
-   * settings than this caller, and then returns whether there is room for the caller.
+   * Admits a caller whom the Worker has authenticated, or returns a refusal if it is over its
+   * limits. Sockets that were admitted under other settings are closed first. Call this in the same
+   * task as `add`, so that concurrent callers cannot exceed a limit together.
    */
-  tryAdmit(caller: SocketCaller): boolean {
+  admit(caller: SocketCaller): Refusal | undefined {
     this.adoptFingerprint(caller.fingerprint)
-    return this.hasRoomFor(caller)
+    return this.hasRoomFor(caller) ? undefined : BUSY
   }
 
   /** Returns false if the caller already has too many sockets or unread bytes. */
@@ -208,6 +211,7 @@ export class Sockets<State> {
     if (fingerprint !== undefined && fingerprint !== this.#fingerprint) {
       this.#closeAllAndNotify('edge-changed')
       this.#fingerprint = fingerprint
+      this.#options.onSettingsChanged?.()
     }
   }
 
@@ -512,12 +516,11 @@ export class Sockets<State> {
 }
 
 /**
- * Keeps banned peers out of the object. The decision belongs to features such as the blacklist,
- * which `guards` combines. This class tells them how each socket's peer behaves, and closes the
- * sockets of the peers that they ban.
+ * Keeps banned peers out of the object. It tells the `policy` how each socket's peer behaves, and
+ * closes the sockets of the peers that the policy bans.
  */
 export class SocketBans {
-  readonly guards: PeerGuards
+  readonly policy: BanPolicy
   readonly #sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'isEnrolled' | 'close'>
   readonly #onPeerBanned: ((peer: Uint8Array) => void) | undefined
   /** Saves decoding a socket's `peer` tag for every frame. */
@@ -534,7 +537,7 @@ export class SocketBans {
 
     this.#sockets = sockets
     this.#onPeerBanned = onPeerBanned
-    this.guards = new PeerGuards({ ...host, close: this.closePeer.bind(this) }, recipient)
+    this.policy = createBanPolicy({ ...host, close: this.closePeer.bind(this) }, recipient)
   }
 
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
@@ -546,7 +549,7 @@ export class SocketBans {
   }
 
   async closePeerIfBanned(peer: Uint8Array): Promise<void> {
-    const refusal = await this.guards.checkPeer(peer)
+    const refusal = await this.policy.checkPeer(peer)
     if (refusal !== undefined) {
       this.closePeer(peer, refusal)
     }
@@ -562,7 +565,7 @@ export class SocketBans {
   noteConnected(socket: WebSocket): void {
     const connected = this.#describe(socket)
     if (connected !== undefined) {
-      this.guards.onConnected(connected)
+      this.policy.onConnected(connected)
     }
   }
 
@@ -570,7 +573,7 @@ export class SocketBans {
   noteActive(socket: WebSocket): void {
     const peer = this.#peerOf(socket)
     if (peer !== undefined) {
-      this.guards.onPeerActive(peer)
+      this.policy.onPeerActive(peer)
     }
   }
 
@@ -578,7 +581,7 @@ export class SocketBans {
   noteDropped(socket: WebSocket, reason: string): void {
     const peer = this.#peerOf(socket)
     if (peer !== undefined) {
-      this.guards.onDropped(peer, reason, fromStoredPayer(this.#sockets.tagsOf(socket)))
+      this.policy.onDropped(peer, reason, fromStoredPayer(this.#sockets.tagsOf(socket)))
     }
   }
 

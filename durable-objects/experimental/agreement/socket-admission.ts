@@ -34,7 +34,7 @@ export function tryAdmitSocket(
   sockets.sweep() // Closes the sockets that have stopped pinging.
 
   // These are the limits that all objects with sockets have.
-  if (!sockets.tryAdmit(upgrade.caller)) {
+  if (sockets.admit(upgrade.caller) !== undefined) {
     return false
   }
 

@@ -58,7 +58,7 @@ import { OrderedCalls } from '../../core/object-calls.ts'
 import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
 import { type AcceptResult, SocketObject } from '../../core/sockets/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets/sockets.ts'
-import { BUSY, type Upgrade } from '../../core/sockets/upgrade.ts'
+import type { Upgrade } from '../../core/sockets/upgrade.ts'
 import { sendTo } from '../../core/sockets/websocket.ts'
 import { TopicReporter } from './topic-reporter.ts'
 
@@ -165,8 +165,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     const nowMs = Date.now()
     this.#closeSilentSockets()
 
-    // Checks the caller's limits, after closing any sockets admitted under outdated settings.
-    const hasRoom = this.sockets.tryAdmit(caller)
+    const refusal = this.sockets.admit(caller)
 
     // A redirect takes precedence over a refusal, because another object may have room.
     const redirect = this.#machine.placeSubscriber(joining, nowMs)
@@ -179,8 +178,8 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
       })
     }
 
-    if (!hasRoom) {
-      return BUSY
+    if (refusal !== undefined) {
+      return refusal
     }
 
     this.#addSubscriber(upgrade, joining, edgeKey.publicKey, nowMs)

@@ -3,7 +3,12 @@
 
 import type { Rate } from '../../core/base/token-bucket.ts'
 import { KIB } from '../../core/base/units.ts'
-import { integer, type RawValuesOf, readSettings } from '../../core/edge/settings/setting-types.ts'
+import {
+  integer,
+  memoized,
+  type RawValuesOf,
+  readSettings,
+} from '../../core/edge/settings/setting-types.ts'
 import * as limits from './limits.ts'
 
 export interface RoomConfig {
@@ -42,8 +47,12 @@ export const ROOM_SETTINGS = {
 
 export type RoomSettings = RawValuesOf<typeof ROOM_SETTINGS>
 
+const SETTING_NAMES = Object.keys(ROOM_SETTINGS) as (keyof RoomSettings)[]
+
 /** Throws RangeError naming the setting that is invalid. */
-export function roomConfig(env: RoomSettings): RoomConfig {
+export const roomConfig = memoized(SETTING_NAMES, readRoomConfig)
+
+function readRoomConfig(env: RoomSettings): RoomConfig {
   const settings = readSettings(ROOM_SETTINGS, env)
   const tokensPerSecond = settings.ROOM_TOKENS_PER_SECOND
   const bytesPerSecond = settings.ROOM_BYTES_PER_SECOND

@@ -30,10 +30,10 @@ import {
   toOffence,
 } from '../../../../protocol/features/admin/blacklist/offences.ts'
 import type {
+  BanPolicy,
   BanRecipient,
   ConnectedPeer,
   ObjectFeature,
-  PeerGuard,
   Refusal,
   SocketHost,
 } from '../../../core/feature.ts'
@@ -45,7 +45,7 @@ import { VisitReporter } from './visit-reporter.ts'
 /** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
 const copies = new BlacklistCache()
 
-class BlacklistGuard implements PeerGuard {
+class BlacklistPolicy implements BanPolicy {
   readonly #object: SocketHost
   readonly #copy: BlacklistCopy
   readonly #offences = new OffenceCounter()
@@ -212,5 +212,5 @@ class BlacklistGuard implements PeerGuard {
 export const blacklist: ObjectFeature = {
   name: 'blacklist',
   services: { blacklist: Blacklist, visits: VisitIndex },
-  createPeerGuard: (object, recipient) => new BlacklistGuard(object, recipient),
+  createBanPolicy: (object, recipient) => new BlacklistPolicy(object, recipient),
 }

@@ -1,18 +1,15 @@
-// Detects abandoned mailboxes, so that their storage and metrics can be deleted. A mailbox stores
-// the time at which it will count as abandoned. relay-mailbox.ts calls `noteOwnerSeen` to postpone
-// that time whenever the owning device uses the mailbox, and calls `eraseIfAbandoned` from its
-// alarm.
+// Creates a mailbox when its owner first uses it, and deletes it once it is abandoned. A mailbox
+// stores the time at which it will count as abandoned, and each use by its owner postpones that.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { isAccount, type Payer } from '../../protocol/core/edge/allowance/payer.ts'
-import type { Payments } from '../../protocol/core/edge/allowance/payments.ts'
 import { skipIfOverQuota } from '../../protocol/core/edge/allowance/quota.ts'
-import { ONE_ROW_COST } from '../../protocol/mail/cost.ts'
+import { NEW_MAILBOX_COST, ONE_ROW_COST } from '../../protocol/mail/cost.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
-import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
-import type { Alarm } from '../core/alarm.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
+import type { MailboxContext } from './context.ts'
 import { DeviceRegistry } from './device-registry.ts'
 
 /** Each update costs a row write, so we set the expiry this much later than necessary. */
@@ -20,28 +17,40 @@ const EXPIRY_MARGIN_MS = 7 * DAY_MS
 /** How long to wait if an abandoned mailbox cannot be deleted yet. */
 const RECHECK_MS = 7 * DAY_MS
 
-export interface MailboxNamespace {
-  getByName(name: string): { acceptsMail(): Promise<boolean> }
-}
-
 const EXPIRY_KEY = 'abandonedAtMs'
 
-export class MailboxExpiry {
-  readonly #ctx: DurableObjectState
-  readonly #alarm: Alarm
-  readonly #mailboxes: MailboxNamespace
+export class MailboxLifetime {
+  readonly #mailbox: MailboxContext
   readonly #reporter: MetricsReporter
+  #creationPayment: Promise<void> | undefined
 
-  constructor(
-    ctx: DurableObjectState,
-    alarm: Alarm,
-    mailboxes: MailboxNamespace,
-    reporter: MetricsReporter,
-  ) {
-    this.#ctx = ctx
-    this.#alarm = alarm
-    this.#mailboxes = mailboxes
+  constructor(mailbox: MailboxContext, reporter: MetricsReporter) {
+    this.#mailbox = mailbox
     this.#reporter = reporter
+  }
+
+  /** Any request can start this object, but the mailbox exists only once it has been created. */
+  get exists(): boolean {
+    return this.#mailbox.ownerStore.opened
+  }
+
+  /** Creates the mailbox if it does not exist, and postpones its deletion as abandoned. */
+  async createOrKeepAlive(payer: Payer): Promise<void> {
+    if (!this.exists) {
+      // A new owner's first requests arrive concurrently, and share a single charge.
+      this.#creationPayment ??= this.#mailbox.payments.pay(payer, NEW_MAILBOX_COST)
+      await this.#creationPayment.finally(() => {
+        this.#creationPayment = undefined
+      })
+    }
+
+    this.noteOwnerSeen(payer)
+
+    // Another of those requests may have created it while we were waiting.
+    if (!this.exists) {
+      this.#mailbox.ownerStore.open()
+      this.#reporter.scheduleReport('prepaid')
+    }
   }
 
   /**
@@ -49,10 +58,10 @@ export class MailboxExpiry {
    * charged to the allowance, so that one address cannot keep any number of mailboxes alive
    * for free.
    */
-  noteOwnerSeen(payments: Payments, payer: Payer): void {
-    const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
+  noteOwnerSeen(payer: Payer): void {
+    const storedMs = this.#mailbox.ctx.storage.kv.get<number>(EXPIRY_KEY)
     if (storedMs !== undefined && isFarEnough(storedMs)) {
-      return this.#alarm.noLaterThan(storedMs)
+      return this.#mailbox.alarm.noLaterThan(storedMs)
     }
 
     // The first write was paid for when the mailbox was created, and some callers are not charged.
@@ -61,13 +70,13 @@ export class MailboxExpiry {
       return skipIfOverQuota(() => this.#postpone())
     }
 
-    const postponing = payments.tryToPay(payer, ONE_ROW_COST).then((isPaid) => {
+    const postponing = this.#mailbox.payments.tryToPay(payer, ONE_ROW_COST).then((isPaid) => {
       if (isPaid) {
         skipIfOverQuota(() => this.#postpone())
       }
     })
 
-    this.#ctx.waitUntil(postponing)
+    this.#mailbox.ctx.waitUntil(postponing)
   }
 
   /**
@@ -75,7 +84,7 @@ export class MailboxExpiry {
    * will count as abandoned.
    */
   #postpone(): number {
-    const { kv } = this.#ctx.storage
+    const { kv } = this.#mailbox.ctx.storage
     const storedMs = kv.get<number>(EXPIRY_KEY) ?? 0
     if (isFarEnough(storedMs)) {
       return storedMs
@@ -83,7 +92,7 @@ export class MailboxExpiry {
 
     const atMs = Date.now() + MAILBOX_ABANDONED_MS + EXPIRY_MARGIN_MS
     kv.put(EXPIRY_KEY, atMs)
-    this.#alarm.noLaterThan(atMs)
+    this.#mailbox.alarm.noLaterThan(atMs)
 
     return atMs
   }
@@ -99,11 +108,11 @@ export class MailboxExpiry {
   ): Promise<void> {
     const atMs = hasActivity ? this.#postpone() : this.#readOrStartExpiry()
     if (atMs > Date.now()) {
-      return this.#alarm.noLaterThan(atMs)
+      return this.#mailbox.alarm.noLaterThan(atMs)
     }
 
     // Block other requests, so that no mail is accepted between this decision and the deletion.
-    await this.#ctx.blockConcurrencyWhile(async () => {
+    await this.#mailbox.ctx.blockConcurrencyWhile(async () => {
       // If another object cannot be reached, we keep the mailbox and check again later.
       const isRetired = await this.#tryToRetire().catch((error) => {
         logFailure('an abandoned mailbox could not be deleted', error)
@@ -113,13 +122,13 @@ export class MailboxExpiry {
       if (isRetired) {
         await erase()
       } else {
-        this.#alarm.noLaterThan(Date.now() + RECHECK_MS)
+        this.#mailbox.alarm.noLaterThan(Date.now() + RECHECK_MS)
       }
     })
   }
 
   #readOrStartExpiry(): number {
-    return this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? this.#postpone()
+    return this.#mailbox.ctx.storage.kv.get<number>(EXPIRY_KEY) ?? this.#postpone()
   }
 
   /** Removes the mailbox from the metrics. Resolves to false if the mailbox is still needed. */
@@ -137,20 +146,19 @@ export class MailboxExpiry {
    * Resolves to true if this is the first mailbox and another device's mailbox still exists.
    */
   async #isNeededByOtherDevices(): Promise<boolean> {
-    const { name } = this.#ctx.id
-    const mailbox = parseMailboxName(name)
-    if (mailbox === undefined) {
+    const { ctx, name } = this.#mailbox
+    if (name === undefined) {
       return false
     }
 
-    const nameOfSlot = (slot: number) => mailboxObjectName(mailbox.network, mailbox.ownerId, slot)
-    if (name !== nameOfSlot(0)) {
+    const nameOfSlot = (slot: number) => mailboxObjectName(name.network, name.ownerId, slot)
+    if (ctx.id.name !== nameOfSlot(0)) {
       return false
     }
 
-    const { devices } = new DeviceRegistry(this.#ctx.storage).table
+    const { devices } = new DeviceRegistry(this.#mailbox).table
     for (let slot = 1; slot < devices.length; slot++) {
-      const other = this.#mailboxes.getByName(nameOfSlot(slot))
+      const other = this.#mailbox.env.MAILBOXES.getByName(nameOfSlot(slot))
       if (await other.acceptsMail()) {
         return true
       }
