@@ -2,8 +2,12 @@
 // such as the blacklist and monitoring. A feature implements `ObjectFeature`, whose hooks the
 // objects call. `durable-objects/features.ts` lists the features.
 
-import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import type {
+  ObjectAddress,
+  TokenInfo,
+  TokenStatus,
+} from '../../protocol/core/access/revocation.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
@@ -27,13 +31,13 @@ export interface ObjectFeature {
   /** Called when an object that serves peers starts. Only one feature may have this hook. */
   createBanPolicy?(host: SocketHost, recipient: BanRecipient | undefined): BanPolicy
   /**
-   * Says whether a grant has been revoked. If it is still valid, the feature must remember which
+   * Says whether a token has been revoked. If it is still valid, the feature must remember which
    * object asked, and call its `recheckSockets` (sockets/socket-object.ts) at the user's next
    * revocation.
    */
-  checkGrant?(question: GrantQuestion): Promise<GrantStatus>
+  checkToken?(question: TokenQuestion): Promise<TokenStatus>
   /**
-   * Brings the ban of an enrolled peer to the objects that have asked `checkGrant`. Resolves to the
+   * Brings the ban of an enrolled peer to the objects that have asked `checkToken`. Resolves to the
    * number that have not confirmed it.
    */
   announceBan?(ban: BanNotice): Promise<number>
@@ -52,12 +56,12 @@ export interface ObjectFeature {
  */
 type ServiceClass = new (ctx: DurableObjectState, env: never, name: string) => object
 
-/** Asks whether a grant is still valid. `object` is the object that holds the grant's socket. */
-export interface GrantQuestion {
+/** Asks whether a token is still valid. `object` is the object that holds the token's socket. */
+export interface TokenQuestion {
   readonly env: ServiceEnv
   readonly network: string
   readonly object: ObjectAddress
-  readonly grant: Grant
+  readonly tokenInfo: TokenInfo
   readonly payer: Payer
 }
 

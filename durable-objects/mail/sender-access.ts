@@ -1,9 +1,9 @@
 // Decides who may write to a mailbox. The owner sets the rules, and each put carries a proof that
 // its sender meets them (protocol/mail/crypto/put-proof.ts).
 
-import { isClosedEdge } from '../../protocol/core/admission/fingerprint.ts'
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
+import { isClosedEdge } from '../../protocol/core/admission/settings-hash.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Payer } from '../../protocol/core/edge/allowance/payer.ts'

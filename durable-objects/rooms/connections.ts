@@ -5,8 +5,8 @@
 // Hibernation erases the object's memory, so we save each member's record in its socket's
 // attachment, with a text note for monitoring. A room that wakes restores all of them at once.
 
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import type { RevokedUser } from '../../protocol/core/access/revocation.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/allowance/payer.ts'
@@ -170,7 +170,7 @@ export class Connections implements MemberDirectory {
   }
 
   loadAbsent(): Member[] {
-    return this.rows.load(this.sockets.fingerprint)
+    return this.rows.load(this.sockets.settingsHash)
   }
 
   // ---- what the Worker has told us about a member
@@ -252,7 +252,7 @@ export class Connections implements MemberDirectory {
 
   /** Stores the record of a member that has no socket, at that member's expense. */
   saveAbsent(member: Member, record: Uint8Array): void {
-    this.rows.put(member.address, [this.sockets.fingerprint, record], this.payerOf(member))
+    this.rows.put(member.address, [this.sockets.settingsHash, record], this.payerOf(member))
   }
 
   noteOf(member: Member): string | undefined {

@@ -4,8 +4,8 @@
 // A member's rights come from its lease. The members enforce each other's rights themselves,
 // because the edge cannot read their messages.
 
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import type { RevokedUser } from '../../protocol/core/access/revocation.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { parseJsonFields } from '../../protocol/core/base/formats/parsing.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

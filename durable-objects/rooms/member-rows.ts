@@ -17,8 +17,8 @@ const PREFIX = 'member/'
  */
 const RECORD_COST = { rows: 4, bytes: 0 }
 
-/** The fingerprint is that of the settings under which the member was admitted. */
-type Row = [fingerprint: string, record: Uint8Array]
+/** The hash is that of the settings under which the member was admitted. */
+type Row = [settingsHash: string, record: Uint8Array]
 
 export class MemberRows {
   readonly #ctx: DurableObjectState
@@ -37,12 +37,12 @@ export class MemberRows {
   }
 
   /** Deletes the rows that a deployment has made stale, as it does with sockets. */
-  load(fingerprint: string): Member[] {
+  load(settingsHash: string): Member[] {
     const members: Member[] = []
 
     this.#attempt(() => {
       for (const [key, row] of [...this.#storage.kv.list<Row>({ prefix: PREFIX })]) {
-        const member = row[0] === fingerprint ? unpackMember(row[1]) : undefined
+        const member = row[0] === settingsHash ? unpackMember(row[1]) : undefined
         if (member === undefined) {
           this.#storage.kv.delete(key)
         } else {

@@ -5,8 +5,8 @@
 // The workarounds here are for partyserver 0.5.10, and the tests of the signaling room check them.
 
 import { type Connection, type ConnectionContext, Server } from 'partyserver'
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import type { RevokedUser } from '../../protocol/core/access/revocation.ts'
 import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
 import { type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'

@@ -5,7 +5,7 @@
 import type { CompatObject } from '../../durable-objects/core/compat/compat-object.ts'
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { OBJECT_FULL_STATUS, setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
+import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { COMPAT_BINDING, compatObjectName } from '../../protocol/core/edge/compat/object-name.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
@@ -84,7 +84,7 @@ export async function socketRequest(
   const url = new URL(c.req.url)
   setSocketCaller(url, {
     // A hash of the settings under which we have admitted the client.
-    fingerprint: admissionFingerprint(c.env),
+    settingsHash: hashAdmissionSettings(c.env),
     address: await addressTag(c.req.raw, c.env),
     payer: await getPayer(c),
     peer: toBase64url(c.get('pass').subject),

@@ -227,7 +227,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
   }
 
   const cursorBytes = cursor === undefined ? undefined : decodeOrEmpty(cursor)
-  const page = await stub.page(cursorBytes, limit, await getPayer(c))
+  const page = await stub.read(cursorBytes, limit, await getPayer(c))
   if (page === undefined) {
     const problem = 'invalid cursor; use the cursor of the previous page, or none to start over'
     return refuse(c, 400, 'malformed', problem)
@@ -265,7 +265,7 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
     await getFirstMailbox(c, getOwner(c)).noteUnreadable(ids.map(toBase64url), await getPayer(c))
   }
 
-  const deleted = await stub.deleteEnvelopes(ids)
+  const deleted = await stub.acknowledge(ids)
   if (deleted === undefined) {
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
   }

@@ -270,6 +270,6 @@ async function storeSubscription(
     await pay(c, { rows: SUBSCRIPTION_ROWS, bytes: 0 })
   }
 
-  await mailbox.subscribe(subscription)
+  await mailbox.subscribeToPush(subscription)
   return c.body(null, 204)
 }

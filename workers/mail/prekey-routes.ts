@@ -160,7 +160,7 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
     return refuseUnknownDevice(c)
   }
 
-  return c.json({ oneTime: await mailbox.publish(body, await getPayer(c)) })
+  return c.json({ oneTime: await mailbox.publishPrekeys(body, await getPayer(c)) })
 }
 
 /** Answers with a prekey bundle, and with the challenge for a new sender's proof of work. */
@@ -216,7 +216,7 @@ async function drawNothing(mailbox: MailboxStub): Promise<PrekeyDrawResult | und
 
 /** The sender's allowance is charged only if it gets a one-time prekey. */
 function drawAndCharge(c: EdgeContext, mailbox: MailboxStub, proofContext: ProofContext) {
-  const draw = async () => mailbox.draw(await readPrekeyDraw(c, proofContext))
+  const draw = async () => mailbox.drawPrekeys(await readPrekeyDraw(c, proofContext))
   const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) => result?.oneTime !== undefined
 
   return paidWrite(c, PREKEY_DRAW_COST, draw, usedOneTimePrekey)

@@ -9,8 +9,8 @@ import {
 } from '../../protocol/core/access/access.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts'
-import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import type { Pass } from '../../protocol/core/admission/pass.ts'
+import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import {
   type AuthenticatedPeer,
@@ -162,10 +162,10 @@ function recordAdmission(c: EdgeContext, pass: Pass, lease: Lease | undefined): 
     counters.passesIssued.add(NO_LABELS)
   }
 
-  // If the token can be revoked later, `findRevocation` has put its identifier in `grant`. The
+  // If the token can be revoked later, `findRevocation` has described it in `tokenInfo`. The
   // lease carries it to the Durable Object, which can then close the socket after a revocation.
-  const grant = c.get('grant')
-  c.set('lease', lease && grant ? { ...lease, grant } : lease)
+  const tokenInfo = c.get('tokenInfo')
+  c.set('lease', lease && tokenInfo ? { ...lease, tokenInfo } : lease)
   c.set('pass', pass)
 }
 
@@ -312,10 +312,10 @@ async function describeClient(
   access: Access | undefined,
 ): Promise<AdmittedCaller> {
   return {
-    fingerprint: admissionFingerprint(c.env),
+    settingsHash: hashAdmissionSettings(c.env),
     untilMs: access && socketExpiryMs(access),
     // `findRevocation` has set this if the user's token can be revoked later.
-    grant: c.get('grant'),
+    tokenInfo: c.get('tokenInfo'),
     payer: await getPayer(c, access?.userId),
     address: addressHash && toBase64url(addressHash),
     peer: peer && toBase64url(peer),

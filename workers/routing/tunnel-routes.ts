@@ -7,7 +7,7 @@
 // reach any isolate, so they pass through the tunnel's inbox, a Durable Object that forwards them
 // to the request that holds the stream. They carry the tunnel's key.
 
-import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
+import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
@@ -251,6 +251,6 @@ async function hasGenuineKey(c: EdgeContext): Promise<boolean> {
  * thus invalidates the key, because the tunnel would still open sockets under the old rules.
  */
 async function signTunnelKey(c: EdgeContext, id: string): Promise<string> {
-  const mac = await keyedHash(c.env, `tunnel ${id} ${admissionFingerprint(c.env)}`)
+  const mac = await keyedHash(c.env, `tunnel ${id} ${hashAdmissionSettings(c.env)}`)
   return `${id}.${toBase64url(mac)}`
 }

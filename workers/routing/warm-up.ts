@@ -11,7 +11,6 @@
 
 import { env as deployedEnv } from 'cloudflare:workers'
 import { Context } from 'hono'
-import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../protocol/core/admission/pass.ts'
 import {
@@ -19,6 +18,7 @@ import {
   PASS_REQUEST_BYTES,
 } from '../../protocol/core/admission/pass-issuer.ts'
 import { makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
+import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
@@ -163,7 +163,7 @@ async function cacheSettings(): Promise<void> {
   }
 
   // This call caches a hash of the settings, which requests will need.
-  admissionFingerprint(env)
+  hashAdmissionSettings(env)
 
   // Without PASS_SECRET, the edge generates a secret and stores it in a Durable Object. We cannot
   // call that object during startup.

@@ -7,7 +7,7 @@
 // been silent for too long. There is no timer: a dead socket is closed when the object next uses
 // it.
 
-import type { Grant, RevokedUser } from '../../../protocol/core/access/grant.ts'
+import type { RevokedUser, TokenInfo } from '../../../protocol/core/access/revocation.ts'
 import {
   OBJECT_FULL_STATUS,
   type SocketCaller,
@@ -27,7 +27,7 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from '../sockets/grant-checks.ts'
+import { REFUSAL_BY_TOKEN_STATUS, RevocationChecks } from '../sockets/revocation-checks.ts'
 import type { SocketStore } from '../sockets/socket-store.ts'
 import { type Closure, type SocketBans, type SocketSettings, Sockets } from '../sockets/sockets.ts'
 import type { Upgrade } from '../sockets/upgrade.ts'
@@ -52,7 +52,7 @@ export interface CompatState<Data> {
   /** The approximate time of the client's last frame. */
   activeAtMs: number
   /** Identifies the client's token, if it can be revoked. */
-  readonly grant?: Grant | undefined
+  readonly tokenInfo?: TokenInfo | undefined
 }
 
 /** Increment this whenever `CompatState`, or the data of any object, changes shape. */
@@ -72,7 +72,7 @@ export class CompatSockets<Data> {
   readonly bans: SocketBans
   readonly #sockets: Sockets<CompatState<Data>>
   readonly #limits: SocketLimits
-  readonly #grants: GrantChecks
+  readonly #revocations: RevocationChecks
   /** The sockets of one IP address share a bucket in each of these tables. */
   readonly #floodBuckets: BucketTable
   readonly #fanOutBuckets: BucketTable
@@ -100,7 +100,7 @@ export class CompatSockets<Data> {
 
     this.bans = this.#sockets.bans
     this.#limits = limits
-    this.#grants = new GrantChecks(ctx, env, binding, this.#sockets.network)
+    this.#revocations = new RevocationChecks(ctx, env, binding, this.#sockets.network)
     this.#floodBuckets = new BucketTable(limits.socketsMax)
     this.#fanOutBuckets = new BucketTable(limits.socketsMax)
   }
@@ -120,7 +120,7 @@ export class CompatSockets<Data> {
       return new Response(null, { status: OBJECT_FULL_STATUS })
     }
 
-    this.#sockets.add(upgrade, { activeAtMs: Date.now(), grant: caller.grant })
+    this.#sockets.add(upgrade, { activeAtMs: Date.now(), tokenInfo: caller.tokenInfo })
     onOpen?.(socket)
     this.#checkNewSocket(socket)
 
@@ -128,8 +128,8 @@ export class CompatSockets<Data> {
   }
 
   /** Starts to manage a new socket that another library has accepted. */
-  adopt(socket: WebSocket, { grant }: SocketCaller): void {
-    this.#sockets.track(socket, { activeAtMs: Date.now(), grant })
+  adopt(socket: WebSocket, { tokenInfo }: SocketCaller): void {
+    this.#sockets.track(socket, { activeAtMs: Date.now(), tokenInfo })
     this.#checkNewSocket(socket)
   }
 
@@ -138,7 +138,7 @@ export class CompatSockets<Data> {
    * admitted under other settings than the open sockets, we close those sockets.
    */
   closeIfSettingsChanged(caller: SocketCaller): void {
-    this.#sockets.adoptFingerprint(caller.fingerprint)
+    this.#sockets.adoptSettings(caller.settingsHash)
   }
 
   hasRoomFor(caller: SocketCaller): boolean {
@@ -367,7 +367,7 @@ export class CompatSockets<Data> {
    * that token is no longer valid. Resolves to true if the user still has sockets here.
    */
   async recheckSockets({ userId }: RevokedUser): Promise<boolean> {
-    this.#grants.noteRevocation(userId)
+    this.#revocations.noteRevocation(userId)
 
     await Promise.all(this.#findSocketsOf(userId).map((socket) => this.#closeIfRevoked(socket)))
     return this.hasSocketsOf(userId)
@@ -379,22 +379,22 @@ export class CompatSockets<Data> {
 
   #findSocketsOf(userId: string): WebSocket[] {
     return [...this.all]
-      .filter(([, { grant }]) => grant?.userId === userId)
+      .filter(([, { tokenInfo }]) => tokenInfo?.userId === userId)
       .map(([socket]) => socket)
   }
 
   async #closeIfRevoked(socket: WebSocket): Promise<void> {
-    const grant = this.#sockets.getState(socket)?.grant
-    if (grant === undefined) {
+    const tokenInfo = this.#sockets.getState(socket)?.tokenInfo
+    if (tokenInfo === undefined) {
       return
     }
 
-    const status = await this.#grants.fetchStatus(
-      grant,
+    const status = await this.#revocations.fetchStatus(
+      tokenInfo,
       fromStoredPayer(this.#sockets.tagsOf(socket)),
     )
     if (status !== 'valid') {
-      this.close(socket, REFUSAL_BY_GRANT_STATUS[status])
+      this.close(socket, REFUSAL_BY_TOKEN_STATUS[status])
     }
   }
 }

@@ -8,15 +8,15 @@
 // concerns. All of them are then *in doubt*: their leases end within seconds, unless they are
 // renewed with a valid token.
 
+import { type Lease, renewalMarginMs } from '../../../protocol/core/access/lease.ts'
 import {
-  type Grant,
   RENEWAL_GRACE_MS,
   type RevokedUser,
-} from '../../../protocol/core/access/grant.ts'
-import { type Lease, renewalMarginMs } from '../../../protocol/core/access/lease.ts'
+  type TokenInfo,
+} from '../../../protocol/core/access/revocation.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { RENEW_LEASE_PREFIX } from '../../../protocol/core/wire/frame-registry.ts'
-import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
+import { REFUSAL_BY_TOKEN_STATUS, RevocationChecks } from './revocation-checks.ts'
 import { BINDINGS_FOR_BANS } from './socket-holders.ts'
 import { PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
@@ -65,7 +65,7 @@ function haveSameAccess(one: Lease, other: Lease): boolean {
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #options: LeaseOptions<State>
   readonly #store: LeaseStore
-  readonly #grants: GrantChecks
+  readonly #revocations: RevocationChecks
   /** These need not be persisted, because an object cannot hibernate while one is under way. */
   readonly #pendingChecks = new WeakMap<WebSocket, Promise<void>>()
   /** No lease ends before this time. It is 0 after waking, when we have not read the leases yet. */
@@ -77,7 +77,7 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     this.#options = options
     this.#store = store
-    this.#grants = new GrantChecks(ctx, env, options.binding, this.network)
+    this.#revocations = new RevocationChecks(ctx, env, options.binding, this.network)
     answerKeepAlives(ctx)
   }
 
@@ -87,7 +87,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   override isEnrolled(socket: WebSocket): boolean {
-    return this.leaseOf(socket)?.grant?.isEnrolled === true
+    return this.leaseOf(socket)?.tokenInfo?.isEnrolled === true
   }
 
   // ---- new sockets
@@ -112,29 +112,32 @@ export class LeasedSockets<State> extends Sockets<State> {
       this.bans.noteConnected(socket)
     }
 
-    if (lease?.grant !== undefined) {
-      this.#pendingChecks.set(socket, this.#checkGrant(socket, lease.peer, lease.grant))
+    if (lease?.tokenInfo !== undefined) {
+      this.#pendingChecks.set(socket, this.#checkToken(socket, lease.peer, lease.tokenInfo))
     }
   }
 
   /**
-   * Returns the check of a new socket's grant while it is pending. By the time it resolves, the
-   * socket is closed unless the grant is valid.
+   * Returns the check of a new socket's token while it is pending. By the time it resolves, the
+   * socket is closed unless the token is valid.
    */
   getPendingCheck(socket: WebSocket): Promise<void> | undefined {
     return this.#pendingChecks.get(socket)
   }
 
-  async #checkGrant(socket: WebSocket, peer: string, grant: Grant): Promise<void> {
-    const status = await this.#grants.fetchStatus(grant, fromStoredPayer(this.tagsOf(socket)))
+  async #checkToken(socket: WebSocket, peer: string, tokenInfo: TokenInfo): Promise<void> {
+    const status = await this.#revocations.fetchStatus(
+      tokenInfo,
+      fromStoredPayer(this.tagsOf(socket)),
+    )
     if (status !== 'valid') {
-      this.close(socket, REFUSAL_BY_GRANT_STATUS[status])
+      this.close(socket, REFUSAL_BY_TOKEN_STATUS[status])
     }
 
     this.#pendingChecks.delete(socket)
 
     if (status === 'revoked') {
-      this.#options.onRevoked?.({ userId: grant.userId, peerIds: [peer] })
+      this.#options.onRevoked?.({ userId: tokenInfo.userId, peerIds: [peer] })
     }
   }
 
@@ -158,7 +161,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     // A renewal must not change the socket's user. Otherwise someone with a stolen device could
     // renew with their own account, keep what the socket was given as the original user, and be out
     // of reach of that user's revocations.
-    if (next.grant?.userId !== current.grant?.userId) {
+    if (next.tokenInfo?.userId !== current.tokenInfo?.userId) {
       this.close(socket, NEEDS_NEW_TOKEN)
       return 'not-renewed'
     }
@@ -172,9 +175,9 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     // After a revocation, the new token must be checked too. `fetchStatus` asks again if another
     // revocation arrives while it waits. If the check fails, the lease is left to expire.
-    if (current.isInDoubt && next.grant !== undefined) {
-      const status = await this.#grants.fetchStatus(
-        next.grant,
+    if (current.isInDoubt && next.tokenInfo !== undefined) {
+      const status = await this.#revocations.fetchStatus(
+        next.tokenInfo,
         fromStoredPayer(this.tagsOf(socket)),
       )
       if (status !== 'valid') {
@@ -252,7 +255,7 @@ export class LeasedSockets<State> extends Sockets<State> {
    */
   recheckSockets(revoked: RevokedUser): boolean {
     this.closeExpired()
-    this.#grants.noteRevocation(revoked.userId)
+    this.#revocations.noteRevocation(revoked.userId)
 
     // Those of the user's clients that have no socket cannot renew, so we do not wait for them.
     this.#options.onRevoked?.(revoked)
@@ -304,7 +307,9 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   #findSocketsOf(userId: string): WebSocket[] {
-    return [...this.all.keys()].filter((socket) => this.leaseOf(socket)?.grant?.userId === userId)
+    return [...this.all.keys()].filter(
+      (socket) => this.leaseOf(socket)?.tokenInfo?.userId === userId,
+    )
   }
 }
 

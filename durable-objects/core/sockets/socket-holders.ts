@@ -1,6 +1,6 @@
 // Calls the objects in which somebody may have sockets, to bring them a revocation or a ban.
 
-import type { ObjectAddress, SocketHolder } from '../../../protocol/core/access/grant.ts'
+import type { ObjectAddress, SocketHolder } from '../../../protocol/core/access/revocation.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { Remote } from '../../../protocol/core/edge/service-object.ts'
 import { logFailure } from '../log-failure.ts'

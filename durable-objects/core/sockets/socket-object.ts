@@ -3,8 +3,8 @@
 // checks on to the object's `Sockets`. A subclass provides `sockets`, decides in `accept` whether to
 // take a new socket, and handles messages.
 
-import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
 import type { Lease } from '../../../protocol/core/access/lease.ts'
+import type { RevokedUser } from '../../../protocol/core/access/revocation.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject } from '../edge-object.ts'

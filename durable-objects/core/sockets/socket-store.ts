@@ -4,7 +4,7 @@
 
 import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 
-export interface Tags extends Omit<SocketCaller, 'grant'> {
+export interface Tags extends Omit<SocketCaller, 'tokenInfo'> {
   readonly version?: number
   readonly openedAtMs?: number
   readonly leaseId?: string | undefined

@@ -12,7 +12,7 @@
 // clients recover as they would from a crash.
 
 import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
+import { hashAdmissionSettings } from '../../../protocol/core/admission/settings-hash.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { type Rate, RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
@@ -56,7 +56,7 @@ export interface SocketOptions<State> {
   sendClose?(socket: WebSocket, refusal: RefusalCode, retryAfterMs?: number): void
   /**
    * Called before a socket is removed, so the object can still send frames on it or call `remove`.
-   * The exception is `adoptFingerprint`, which has already removed all sockets when it calls this.
+   * The exception is `adoptSettings`, which has already removed all sockets when it calls this.
    */
   beforeClose?(state: State, closure: Closure): void
   /** Called after a socket has been removed. */
@@ -106,7 +106,7 @@ export class Sockets<State> {
   readonly #limiters = new WeakMap<WebSocket, Map<Rate, RateLimiter>>()
   readonly #unread: UnreadBytes
   #sweptAtMs = 0
-  #fingerprint: string
+  #settingsHash: string
   #hasSeenFreshSocket = false
   #hasRestoredAll = false
   #droppedSocketsOnWake = false
@@ -120,7 +120,7 @@ export class Sockets<State> {
     this.#options = options
     this.#store = options.store ?? new PlatformStore(ctx)
     this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
-    this.#fingerprint = admissionFingerprint(env)
+    this.#settingsHash = hashAdmissionSettings(env)
     this.bans = new SocketBans(this, { ctx, env, network }, options)
   }
 
@@ -174,7 +174,7 @@ export class Sockets<State> {
    * task as `add`, so that concurrent callers cannot exceed a limit together.
    */
   admit(caller: SocketCaller): Refusal | undefined {
-    this.adoptFingerprint(caller.fingerprint)
+    this.adoptSettings(caller.settingsHash)
     return this.hasRoomFor(caller) ? undefined : BUSY
   }
 
@@ -198,31 +198,31 @@ export class Sockets<State> {
   }
 
   /**
-   * Call this before `add`. If the new client's fingerprint differs from that of the open sockets,
+   * Call this before `add`. If the new client was admitted under other settings than the others,
    * this closes them all.
    *
    * During a deployment the Worker and an object can have different settings, and neither knows
    * which are newer. Clients that were admitted under different settings must not communicate, so
    * the new client's settings take precedence.
    */
-  adoptFingerprint(fingerprint: string | undefined): void {
+  adoptSettings(settingsHash: string | undefined): void {
     this.restoreAll()
 
-    if (fingerprint !== undefined && fingerprint !== this.#fingerprint) {
+    if (settingsHash !== undefined && settingsHash !== this.#settingsHash) {
       this.#closeAllAndNotify('edge-changed')
-      this.#fingerprint = fingerprint
+      this.#settingsHash = settingsHash
       this.#options.onSettingsChanged?.()
     }
   }
 
-  /** The fingerprint that a socket must have. At first, it is that of the object's own settings. */
-  get fingerprint(): string {
-    return this.#fingerprint
+  /** The hash that a socket must have. At first, it is that of the object's own settings. */
+  get settingsHash(): string {
+    return this.#settingsHash
   }
 
   /** False if the sockets were admitted by a Worker whose settings differ from this object's. */
   get wereAdmittedUnderOwnSettings(): boolean {
-    return this.#fingerprint === admissionFingerprint(this.#env)
+    return this.#settingsHash === hashAdmissionSettings(this.#env)
   }
 
   /** Accepts a socket. The platform allows ten tags, and `extraTags` may use three of them. */
@@ -238,7 +238,7 @@ export class Sockets<State> {
       peer,
       payer,
       untilMs,
-      fingerprint: this.#fingerprint,
+      settingsHash: this.#settingsHash,
       version: this.#options.version,
       openedAtMs: Date.now(),
       ...extraTags,
@@ -477,18 +477,18 @@ export class Sockets<State> {
       return false
     }
 
-    const { fingerprint, version } = this.tagsOf(socket)
+    const { settingsHash, version } = this.tagsOf(socket)
     if (version !== this.#options.version) {
       return true
     }
 
     // An application can route sockets directly to its own class, bypassing the edge. Those sockets
-    // have no fingerprint. They may stay, but say nothing about the others.
-    if (fingerprint === undefined) {
+    // have no hash. They may stay, but say nothing about the others.
+    if (settingsHash === undefined) {
       return false
     }
 
-    if (fingerprint !== this.#fingerprint) {
+    if (settingsHash !== this.#settingsHash) {
       return true
     }
 

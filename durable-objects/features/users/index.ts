@@ -4,7 +4,11 @@
 // Two other things exist once in a network, and are kept in one fixed shard each: the count of
 // vouchers, and the records that the client of the application's server must never lose.
 
-import type { Grant, GrantStatus, ObjectAddress } from '../../../protocol/core/access/grant.ts'
+import type {
+  ObjectAddress,
+  TokenInfo,
+  TokenStatus,
+} from '../../../protocol/core/access/revocation.ts'
 import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -277,33 +281,37 @@ class DirectoryShard implements DirectoryService {
     }
   }
 
-  /** Checks the token (`grant`) with which a socket was admitted to another Durable Object. */
-  async checkGrant(grant: Grant, object: ObjectAddress, payer: Payer): Promise<GrantStatus> {
-    let status = this.#checkGrantNow(grant, object)
+  /** Checks the token with which a socket was admitted to another Durable Object. */
+  async checkToken(
+    tokenInfo: TokenInfo,
+    object: ObjectAddress,
+    payer: Payer,
+  ): Promise<TokenStatus> {
+    let status = this.#checkTokenNow(tokenInfo, object)
 
     // `busy` means that the user's list of objects is full. We drop some unused ones, and retry.
     if (status === 'busy') {
-      await this.#sockets.dropUnused(grant.userId, payer)
-      status = this.#checkGrantNow(grant, object)
+      await this.#sockets.dropUnused(tokenInfo.userId, payer)
+      status = this.#checkTokenNow(tokenInfo, object)
     }
 
     if (status !== 'valid') {
       return status
     }
 
-    return (await this.#sockets.repeatRecentBan(grant.userId, object)) ? 'valid' : 'busy'
+    return (await this.#sockets.repeatRecentBan(tokenInfo.userId, object)) ? 'valid' : 'busy'
   }
 
   /**
-   * Checks a grant, and records that the object has a socket of this user, so that later
+   * Checks a token, and records that the object has a socket of this user, so that later
    * revocations reach it. This is synchronous, so that no revocation can come between the two.
    */
-  #checkGrantNow(grant: Grant, object: ObjectAddress): GrantStatus {
-    if (isRevoked(grant, this.userState(grant.userId))) {
+  #checkTokenNow(tokenInfo: TokenInfo, object: ObjectAddress): TokenStatus {
+    if (isRevoked(tokenInfo, this.userState(tokenInfo.userId))) {
       return 'revoked'
     }
 
-    return this.#sockets.add(grant.userId, object) ? 'valid' : 'busy'
+    return this.#sockets.add(tokenInfo.userId, object) ? 'valid' : 'busy'
   }
 
   /**
@@ -359,8 +367,8 @@ class DirectoryShard implements DirectoryService {
 export const users: ObjectFeature = {
   name: 'users',
   services: { users: DirectoryShard },
-  checkGrant: ({ env, network, grant, object, payer }) =>
-    directoryShard(env, network, grant.userId).checkGrant(grant, object, payer),
+  checkToken: ({ env, network, tokenInfo, object, payer }) =>
+    directoryShard(env, network, tokenInfo.userId).checkToken(tokenInfo, object, payer),
 
   async announceBan({ env, network, id, knownEverywhereAtMs }) {
     const owner = await findOwner(env, network, id)

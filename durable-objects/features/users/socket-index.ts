@@ -13,7 +13,7 @@ import {
   includesObject,
   type ObjectAddress,
   type RevokedUser,
-} from '../../../protocol/core/access/grant.ts'
+} from '../../../protocol/core/access/revocation.ts'
 import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'

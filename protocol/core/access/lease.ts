@@ -8,7 +8,7 @@ import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
 import { DENIED } from '../wire/frame-registry.ts'
 import { type Access, type AccessNeed, isReadOnly, type Right, userJson } from './access.ts'
-import type { Grant } from './grant.ts'
+import type { TokenInfo } from './revocation.ts'
 
 export const ACCESS_LEASE_MS = integer(
   'On a closed edge, the longest time that a socket keeps working after its token expires or the `authorize` hook refuses it, in ms. If the hook returns an `expiresAt`, its answer can stand ten times as long, up to ten minutes',
@@ -33,7 +33,7 @@ export interface Lease {
    * Identifies the user's token, so that revoking it ends the lease. The Worker adds it to the
    * result of `createLease`, unless the token cannot be revoked, as that of a guest cannot.
    */
-  readonly grant?: Grant
+  readonly tokenInfo?: TokenInfo
 }
 
 /**

@@ -3,14 +3,14 @@
 // the object reads it from there (`getSocketCaller`).
 
 import { type Payer, type StoredPayer, toStoredPayer } from '../edge/allowance/payer.ts'
-import type { Grant } from './grant.ts'
+import type { TokenInfo } from './revocation.ts'
 
 export interface SocketCaller extends StoredPayer {
   /**
-   * The fingerprint of the settings under which the client was admitted
-   * (protocol/core/admission/fingerprint.ts).
+   * The hash of the settings under which the client was admitted
+   * (protocol/core/admission/settings-hash.ts).
    */
-  readonly fingerprint?: string | undefined
+  readonly settingsHash?: string | undefined
   /** A keyed hash of the client's IP address. It is absent if there are no per-address limits. */
   readonly address?: string | undefined
   /**
@@ -27,7 +27,7 @@ export interface SocketCaller extends StoredPayer {
    * Identifies the token of a user who connects with another library, so that it can be revoked.
    * Waypost clients have this in their lease (lease.ts).
    */
-  readonly grant?: Grant | undefined
+  readonly tokenInfo?: TokenInfo | undefined
 }
 
 /** The caller as the Worker describes it, which must say who pays for the client's writes. */

@@ -5,7 +5,7 @@
 // replaced identity never comes back.
 
 import type { Access } from '../../core/access/access.ts'
-import type { Grant } from '../../core/access/grant.ts'
+import type { TokenInfo } from '../../core/access/revocation.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { PREVIOUS_IDS_MAX, TOKEN_FRESH_MS } from './limits.ts'
 import { hasEnded, type Logins } from './logins.ts'
@@ -128,7 +128,10 @@ export interface Revocations {
   readonly logins: Logins
 }
 
-export function isRevoked({ issuedAtMs, loggedInAtMs }: Grant, revocations: Revocations): boolean {
+export function isRevoked(
+  { issuedAtMs, loggedInAtMs }: TokenInfo,
+  revocations: Revocations,
+): boolean {
   const hasLoginEnded = loggedInAtMs !== undefined && hasEnded(revocations.logins, loggedInAtMs)
   return hasLoginEnded || issuedAtMs < revocations.tokensValidFromMs
 }

@@ -1,6 +1,6 @@
 // The calls that Workers make to the shards of the user directory, and which shard stores what.
 
-import type { Grant, GrantStatus, ObjectAddress } from '../../core/access/grant.ts'
+import type { ObjectAddress, TokenInfo, TokenStatus } from '../../core/access/revocation.ts'
 import type { Payer } from '../../core/edge/allowance/payer.ts'
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -25,10 +25,10 @@ interface UserService {
   /** `isKeyExposed` means that someone who is losing access still has the identity's key. */
   revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }): void
   /**
-   * Checks the token (`grant`) with which a socket was admitted to another Durable Object. If it is
+   * Checks the token with which a socket was admitted to another Durable Object. If it is
    * valid, that object is recorded, so that later revocations reach the socket.
    */
-  checkGrant(grant: Grant, object: ObjectAddress, payer: Payer): Promise<GrantStatus>
+  checkToken(tokenInfo: TokenInfo, object: ObjectAddress, payer: Payer): Promise<TokenStatus>
   /**
    * Makes the recorded objects check the user's sockets again, which closes the revoked ones.
    * Resolves to the number of objects that could not be reached.

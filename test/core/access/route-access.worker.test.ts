@@ -349,15 +349,17 @@ describe('on a closed edge', () => {
     expect((await asUser({}, room)).outcome).toBe('403 not-allowed')
   })
 
-  it('a revoked token is refused, and the lease of any other carries its grant', async () => {
-    const grant = { userId: 'ada', issuedAtMs: 1 }
+  it('a revoked token is refused, and the lease of any other identifies it', async () => {
+    const tokenInfo = { userId: 'ada', issuedAtMs: 1 }
     const features = [{ name: 'users', checkRevocation: async () => REVOKED }]
 
     expect((await asUser({}, '', {}, { variables: { features } })).outcome).toBe(
       '403 token-expired',
     )
-    expect((await asUser({}, '', {}, { variables: { grant } })).lease?.grant).toEqual(grant)
-    expect((await asUser({})).lease).not.toHaveProperty('grant')
+    expect((await asUser({}, '', {}, { variables: { tokenInfo } })).lease?.tokenInfo).toEqual(
+      tokenInfo,
+    )
+    expect((await asUser({})).lease).not.toHaveProperty('tokenInfo')
   })
 
   it('the blacklist is refreshed early, and does not apply to a recovery route', async () => {
@@ -570,14 +572,14 @@ describe("a route for another library's clients", () => {
     expect(Math.floor((await secondsOf(86_400)) / 3_600)).toBe(1)
   })
 
-  it('refuses a revoked token, and tells the object the grant of any other', async () => {
+  it('refuses a revoked token, and tells the object about any other', async () => {
     const how = await withToken({ userId: 'ada' })
-    const grant = { userId: 'ada', issuedAtMs: 1 }
+    const tokenInfo = { userId: 'ada', issuedAtMs: 1 }
     const features = [{ name: 'users', checkRevocation: async () => REVOKED }]
 
     expect(await outcomeOf(rule, { ...how, variables: { features } })).toBe('403 token-expired')
-    const { compat } = await call(rule, { ...how, variables: { grant } })
-    expect(compat.socketCaller.grant).toEqual(grant)
+    const { compat } = await call(rule, { ...how, variables: { tokenInfo } })
+    expect(compat.socketCaller.tokenInfo).toEqual(tokenInfo)
   })
 
   it('applies the blacklist to the address of a client without a user id, if it has one', async () => {

@@ -89,7 +89,7 @@ describe('the circuit breaker for mailboxes', () => {
   it('times out a call that hangs, and tells the client when to retry', async () => {
     const owner = await mailbox()
     const hanging = vi
-      .spyOn(RelayMailbox.prototype, 'page')
+      .spyOn(RelayMailbox.prototype, 'read')
       .mockImplementation(() => new Promise(() => {}) as never)
     const began = Date.now()
     const { status, body } = await reads(owner)
@@ -107,7 +107,7 @@ describe('the circuit breaker for mailboxes', () => {
     const brokenObject = { run: () => Promise.reject(new Error('damaged')) }
     const env = { SERVICE_OBJECTS: { getByName: () => brokenObject } }
     const failing = vi
-      .spyOn(RelayMailbox.prototype, 'page')
+      .spyOn(RelayMailbox.prototype, 'read')
       .mockImplementation(
         () => serviceClient<{ draw(): void }>(env, 'allowance', '7').draw() as never,
       )
@@ -122,7 +122,7 @@ describe('the circuit breaker for mailboxes', () => {
 
   it('does not count errors caused by invalid arguments as failures', async () => {
     const owner = await mailbox()
-    const refusing = vi.spyOn(RelayMailbox.prototype, 'page').mockImplementation(() => {
+    const refusing = vi.spyOn(RelayMailbox.prototype, 'read').mockImplementation(() => {
       throw new RangeError('what was asked is out of range')
     })
 
@@ -144,7 +144,7 @@ describe('load shedding', () => {
       release = resolve
     })
     const waiting = vi
-      .spyOn(RelayMailbox.prototype, 'page')
+      .spyOn(RelayMailbox.prototype, 'read')
       .mockImplementation(
         () => held.then(() => ({ envelopes: [], cursor: new Uint8Array(), more: false })) as never,
       )

@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'
+import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/revocation.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { blacklistClient } from '../../../protocol/features/admin/blacklist/blacklist-cache.ts'

@@ -118,7 +118,7 @@ describe('the dependencies', () => {
         'protocol/core/crypto/noble-classical.ts',
         // Objects need a synchronous hash when they wake, and must not load the rest of noble.ts
         // for it.
-        'protocol/core/admission/fingerprint.ts',
+        'protocol/core/admission/settings-hash.ts',
         // The DAG's machine compares hashes before it votes, and a machine is synchronous.
         'protocol/experimental/dag/crypto/wire.ts',
         'protocol/core/crypto/pure-ed25519.ts',

@@ -159,11 +159,11 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   }
 
   if (request.handled.length > 0) {
-    await mailbox.deleteEnvelopes(request.handled.map(toBytes))
+    await mailbox.acknowledge(request.handled.map(toBytes))
   }
 
   const cursor = request.cursor === undefined ? undefined : toBytes(request.cursor)
-  const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await getPayer(c))
+  const page = await mailbox.read(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await getPayer(c))
   if (page === undefined) {
     const problem = 'invalid cursor; pass the cursor of the previous response, or none'
     return refuse(c, 400, 'malformed', problem)

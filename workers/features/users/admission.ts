@@ -22,7 +22,7 @@ import {
 
 /**
  * Resolves to a refusal, or to undefined if the caller is admitted. For an admitted user, it leaves
- * two values in the context: `grant`, with which a socket can be checked against later revocations,
+ * two values in the context: `tokenInfo`, with which a socket is checked against later revocations,
  * and `mayUseReserve`, which `getPayer` reads.
  */
 export async function admitUser(
@@ -62,12 +62,12 @@ export async function admitUser(
   }
 
   // We report a revoked token as expired, because that makes the client fetch a new one.
-  const grant = { userId, issuedAtMs: issuedAtMs(c), loggedInAtMs: loggedInAt?.getTime() }
-  if (isRevoked(grant, revocations)) {
+  const tokenInfo = { userId, issuedAtMs: issuedAtMs(c), loggedInAtMs: loggedInAt?.getTime() }
+  if (isRevoked(tokenInfo, revocations)) {
     return userRefusal('token-expired')
   }
 
-  c.set('grant', { ...grant, isEnrolled: entry?.id === callerId })
+  c.set('tokenInfo', { ...tokenInfo, isEnrolled: entry?.id === callerId })
   c.set('mayUseReserve', mayUseReserve(owner))
 
   return undefined

@@ -1,7 +1,7 @@
 // One shard of the visit index (protocol/features/admin/blacklist/visits.ts). A peer has a row for
 // each period in which it has visited something, and that row lists the objects.
 
-import { includesObject, type ObjectAddress } from '../../../../protocol/core/access/grant.ts'
+import { includesObject, type ObjectAddress } from '../../../../protocol/core/access/revocation.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../../protocol/core/base/names.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'

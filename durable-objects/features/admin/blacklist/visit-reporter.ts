@@ -5,7 +5,7 @@
 // shows in the receipt, and we then fetch the list. If the index refuses a visit or fails, the
 // object has to fetch the list every few minutes instead.
 
-import type { ObjectAddress } from '../../../../protocol/core/access/grant.ts'
+import type { ObjectAddress } from '../../../../protocol/core/access/revocation.ts'
 import { BoundedMap } from '../../../../protocol/core/base/containers/bounded-map.ts'
 import { NEVER } from '../../../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../../../protocol/core/edge/service-object.ts'

@@ -6,7 +6,7 @@
 // its sockets. `patchPartyClass` patches a class at startup. The first time that a patched method
 // runs on an object, `installGuard` creates that object's guard and wraps its handlers.
 
-import type { RevokedUser, SocketHolder } from '../../../../protocol/core/access/grant.ts'
+import type { RevokedUser, SocketHolder } from '../../../../protocol/core/access/revocation.ts'
 import {
   getSocketCaller,
   OBJECT_FULL_STATUS,
@@ -235,7 +235,7 @@ class PartyStore implements SocketStore {
     for (const socket of sockets) {
       const state: CompatState<never> = {
         activeAtMs: Date.now(),
-        grant: getCallerFromUrl(socket).grant,
+        tokenInfo: getCallerFromUrl(socket).tokenInfo,
       }
       this.#attachments.set(socket, state)
     }
@@ -252,8 +252,8 @@ class PartyStore implements SocketStore {
   readTags(socket: WebSocket): Tags {
     let tags = this.#tags.get(socket)
     if (tags === undefined) {
-      const { address, peer, payer, untilMs, fingerprint } = getCallerFromUrl(socket)
-      tags = { address, peer, payer, untilMs, fingerprint, version: COMPAT_VERSION }
+      const { address, peer, payer, untilMs, settingsHash } = getCallerFromUrl(socket)
+      tags = { address, peer, payer, untilMs, settingsHash, version: COMPAT_VERSION }
       this.#tags.set(socket, tags)
     }
 

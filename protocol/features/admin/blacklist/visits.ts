@@ -4,7 +4,7 @@
 //
 // Most of those peers never return, so their visits expire, which the directory's lists never do.
 
-import type { ObjectAddress } from '../../../core/access/grant.ts'
+import type { ObjectAddress } from '../../../core/access/revocation.ts'
 import { HOUR_MS, NO_BYTES } from '../../../core/base/units.ts'
 import type { Payer } from '../../../core/edge/allowance/payer.ts'
 import { type ServiceEnv, serviceClient } from '../../../core/edge/service-object.ts'

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { createToken } from '../../../../client/features/server/index.ts'
-import type { GrantStatus } from '../../../../protocol/core/access/grant.ts'
+import type { TokenStatus } from '../../../../protocol/core/access/revocation.ts'
 import { documentFrame } from '../../../../protocol/features/documents/frames.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../../support/clients/users.ts'
@@ -18,7 +18,7 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-const answerChecks = (answer: GrantStatus | 'held') => fetch(`${edge.url}/checks?answer=${answer}`)
+const answerChecks = (answer: TokenStatus | 'held') => fetch(`${edge.url}/checks?answer=${answer}`)
 
 /** Resolves once the document has received two live edits from a socket that it is checking. */
 async function editDuringCheck() {
@@ -55,7 +55,7 @@ async function editDuringCheck() {
   return { member, suspect, relayedEdits }
 }
 
-it('relays the live edits of a new socket, in order, once its grant has proved valid', async () => {
+it('relays the live edits of a new socket, in order, once its token has proved valid', async () => {
   const { relayedEdits } = await editDuringCheck()
   expect(relayedEdits()).toEqual([])
 

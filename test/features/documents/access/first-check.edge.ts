@@ -1,19 +1,19 @@
-// An edge that holds back the checks of new sockets' grants, for first-check.client.test.ts. The
+// An edge that holds back the checks of new sockets' tokens, for first-check.client.test.ts. The
 // route /checks?answer= decides them, and `held` makes them wait.
 
 import { EdgeObject } from '../../../../durable-objects/core/edge-object.ts'
-import type { GrantStatus } from '../../../../protocol/core/access/grant.ts'
+import type { TokenStatus } from '../../../../protocol/core/access/revocation.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import edge from '../../../../workers/index.ts'
 
 const POLL_MS = 10
 
-let answer: GrantStatus | 'held' = 'valid'
+let answer: TokenStatus | 'held' = 'valid'
 
 EdgeObject.features.unshift({
   name: 'held checks',
   // An object cannot await a promise that another request resolves, so it polls.
-  async checkGrant() {
+  async checkToken() {
     while (answer === 'held') {
       await sleep(POLL_MS)
     }

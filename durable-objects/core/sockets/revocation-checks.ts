@@ -1,28 +1,28 @@
 // Checks whether the token that admitted a socket has been revoked. The sockets of each object pass
-// grants to this class, which asks the feature that can revoke tokens. The same call registers this
+// tokens to this class, which asks the feature that can revoke tokens. The same call registers this
 // object with that feature, so that the object is notified of the user's next revocation.
 //
 // To keep joins fast, an object accepts the socket first and checks afterwards. No revocation is
 // missed: one that happens before the check determines its result, and one that happens after the
 // check finds this object registered.
 
-import type { Grant, GrantStatus } from '../../../protocol/core/access/grant.ts'
+import type { TokenInfo, TokenStatus } from '../../../protocol/core/access/revocation.ts'
 import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from '../edge-object.ts'
-import type { GrantQuestion } from '../feature.ts'
+import type { TokenQuestion } from '../feature.ts'
 import { logFailure } from '../log-failure.ts'
 import { retryOnce } from '../object-calls.ts'
 
 /**
- * How to close a socket whose grant is not valid. `token-expired` makes the client fetch a new
+ * How to close a socket whose token is not valid. `token-expired` makes the client fetch a new
  * token, and `edge-busy` makes it try again later.
  */
-export const REFUSAL_BY_GRANT_STATUS = { revoked: 'token-expired', busy: 'edge-busy' } as const
+export const REFUSAL_BY_TOKEN_STATUS = { revoked: 'token-expired', busy: 'edge-busy' } as const
 
-export class GrantChecks {
-  readonly #context: Omit<GrantQuestion, 'grant' | 'payer'>
+export class RevocationChecks {
+  readonly #context: Omit<TokenQuestion, 'tokenInfo' | 'payer'>
   /** The checks that have no answer yet. One is outdated if its user has had a revocation since. */
   readonly #pending = new Set<{ readonly userId: string; isOutdated: boolean }>()
 
@@ -33,15 +33,15 @@ export class GrantChecks {
   }
 
   /**
-   * Resolves to the grant's status, and never rejects. If the check fails, the status is `busy`,
+   * Resolves to the token's status, and never rejects. If the check fails, the status is `busy`,
    * which tells the client to try again.
    */
-  async fetchStatus(grant: Grant, payer: Payer): Promise<GrantStatus> {
+  async fetchStatus(tokenInfo: TokenInfo, payer: Payer): Promise<TokenStatus> {
     for (;;) {
-      const check = { userId: grant.userId, isOutdated: false }
+      const check = { userId: tokenInfo.userId, isOutdated: false }
       this.#pending.add(check)
 
-      const status = await this.#requestStatus(grant, payer)
+      const status = await this.#requestStatus(tokenInfo, payer)
       this.#pending.delete(check)
 
       // If one of the user's tokens was revoked while we waited, an answer of `valid` may be out of
@@ -64,18 +64,18 @@ export class GrantChecks {
     }
   }
 
-  async #requestStatus(grant: Grant, payer: Payer): Promise<GrantStatus> {
-    const { checkGrant } = EdgeObject.features.find((feature) => feature.checkGrant) ?? {}
+  async #requestStatus(tokenInfo: TokenInfo, payer: Payer): Promise<TokenStatus> {
+    const { checkToken } = EdgeObject.features.find((feature) => feature.checkToken) ?? {}
 
-    if (checkGrant === undefined) {
+    if (checkToken === undefined) {
       return 'valid'
     }
 
     try {
-      return await retryOnce(() => checkGrant({ ...this.#context, grant, payer }))
+      return await retryOnce(() => checkToken({ ...this.#context, tokenInfo, payer }))
     } catch (error) {
       // A check fails when Cloudflare's write quota is used up, but rooms must keep working.
-      // Treating the grant as valid is safe: a revoked grant would have been refused without a
+      // Treating the token as valid is safe: a revoked token would have been refused without a
       // write, and no new revocation can be stored until the quota resets.
       if (findQuotaProblem(error) !== undefined) {
         return 'valid'

@@ -1,11 +1,11 @@
 // The types with which the edge closes the sockets of a user whose access has been revoked.
 //
 // A socket stays open while its lease is valid (lease.ts), which is enough when a token merely
-// expires. A revocation must take effect sooner. Each socket therefore remembers its grant, and the
-// objects that hold the user's sockets check those grants again. Decision 13 has the details.
+// expires. A revocation must take effect sooner. Each socket therefore remembers its token, and the
+// objects that hold the user's sockets check those tokens again. Decision 13 has the details.
 
 /** The token with which a user's socket was admitted, reduced to what a revocation depends on. */
-export interface Grant {
+export interface TokenInfo {
   readonly userId: string
   readonly issuedAtMs: number
   readonly loggedInAtMs?: number | undefined
@@ -14,7 +14,7 @@ export interface Grant {
 }
 
 /** `busy` means that the user has sockets in too many objects. */
-export type GrantStatus = 'valid' | 'revoked' | 'busy'
+export type TokenStatus = 'valid' | 'revoked' | 'busy'
 
 /**
  * After a revocation, all of the user's sockets have this long to renew their leases. It allows an

@@ -1,10 +1,9 @@
-// Computes the admission fingerprint: a short hash of all settings that decide who may open a
-// socket.
+// Computes a short hash of all settings that decide who may open a socket.
 //
 // Sockets survive a deployment while their Durable Object hibernates, so a client could stay
 // connected under settings that would now refuse it. The Worker therefore tags each socket with the
-// fingerprint under which it was admitted, and the object closes the socket when its own
-// fingerprint differs (docs/decisions/0002-access.md).
+// hash of the settings that admitted it, and the object closes the socket when its own hash
+// differs (docs/decisions/0002-access.md).
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8 } from '../base/formats/bytes.ts'
@@ -28,7 +27,7 @@ const ADMISSION_SETTINGS = [
   'AGREEMENT_PASSWORD_ROOMS',
 ]
 
-const FINGERPRINT_BYTES = 9
+const HASH_BYTES = 9
 
 let hasAuthorizeHook = false
 
@@ -51,10 +50,10 @@ export function isClosedEdge(env: object): boolean {
 const hashOfSettings = memoized(ADMISSION_SETTINGS, (env: Readonly<Record<string, unknown>>) => {
   const values = JSON.stringify(ADMISSION_SETTINGS.map((name) => env[name] ?? ''))
   const digest = sha256(utf8(`waypost/1 admission ${values}`))
-  return toBase64url(digest.subarray(0, FINGERPRINT_BYTES))
+  return toBase64url(digest.subarray(0, HASH_BYTES))
 })
 
-/** Adding or removing the `authorize` hook changes the fingerprint too. */
-export function admissionFingerprint(env: object): string {
+/** Adding or removing the `authorize` hook changes the hash too. */
+export function hashAdmissionSettings(env: object): string {
   return hashOfSettings(env as Record<string, unknown>) + (hasAuthorizeHook ? '+hook' : '')
 }
