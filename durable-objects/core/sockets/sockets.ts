@@ -12,7 +12,7 @@
 // clients recover as they would from a crash.
 
 import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
+import { hashAdmissionSettings } from '../../../protocol/core/admission/settings-hash.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { type Rate, RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
@@ -22,13 +22,13 @@ import {
   type SocketLimitSettings,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import type { RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ConnectedPeer, Refusal, SocketHost } from '../feature.ts'
-import { PeerGuards } from '../peer-guards.ts'
+import { createBanPolicy } from '../ban-policy.ts'
+import type { BanPolicy, ConnectedPeer, Refusal, SocketHost } from '../feature.ts'
 import type { TraceSettings } from '../tracing.ts'
 import { BINDINGS_FOR_BANS } from './socket-holders.ts'
 import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import { UnreadBytes } from './unread-bytes.ts'
-import type { SocketRequest, Upgrade } from './upgrade.ts'
+import { BUSY, type SocketRequest, type Upgrade } from './upgrade.ts'
 import { answerClose, closeWith, sendTo } from './websocket.ts'
 
 export interface SocketSettings extends SocketLimitSettings, TraceSettings {}
@@ -56,13 +56,15 @@ export interface SocketOptions<State> {
   sendClose?(socket: WebSocket, refusal: RefusalCode, retryAfterMs?: number): void
   /**
    * Called before a socket is removed, so the object can still send frames on it or call `remove`.
-   * The exception is `adoptFingerprint`, which has already removed all sockets when it calls this.
+   * The exception is `adoptSettings`, which has already removed all sockets when it calls this.
    */
   beforeClose?(state: State, closure: Closure): void
   /** Called after a socket has been removed. */
   onClose?(socket: WebSocket, state: State, closure: Closure): void
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
   onPeerBanned?(peer: Uint8Array): void
+  /** Called after all sockets have been closed for a caller admitted under other settings. */
+  onSettingsChanged?(): void
 }
 
 interface ClosedByObject {
@@ -104,7 +106,7 @@ export class Sockets<State> {
   readonly #limiters = new WeakMap<WebSocket, Map<Rate, RateLimiter>>()
   readonly #unread: UnreadBytes
   #sweptAtMs = 0
-  #fingerprint: string
+  #settingsHash: string
   #hasSeenFreshSocket = false
   #hasRestoredAll = false
   #droppedSocketsOnWake = false
@@ -118,7 +120,7 @@ export class Sockets<State> {
     this.#options = options
     this.#store = options.store ?? new PlatformStore(ctx)
     this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
-    this.#fingerprint = admissionFingerprint(env)
+    this.#settingsHash = hashAdmissionSettings(env)
     this.bans = new SocketBans(this, { ctx, env, network }, options)
   }
 
@@ -167,12 +169,13 @@ export class Sockets<State> {
   // ---- accepting sockets
 
   /**
-   * Call this in the same task as `add`. It closes the sockets that were admitted under other
-   * settings than this caller, and then returns whether there is room for the caller.
+   * Admits a caller whom the Worker has authenticated, or returns a refusal if it is over its
+   * limits. Sockets that were admitted under other settings are closed first. Call this in the same
+   * task as `add`, so that concurrent callers cannot exceed a limit together.
    */
-  tryAdmit(caller: SocketCaller): boolean {
-    this.adoptFingerprint(caller.fingerprint)
-    return this.hasRoomFor(caller)
+  admit(caller: SocketCaller): Refusal | undefined {
+    this.adoptSettings(caller.settingsHash)
+    return this.hasRoomFor(caller) ? undefined : BUSY
   }
 
   /** Returns false if the caller already has too many sockets or unread bytes. */
@@ -195,30 +198,31 @@ export class Sockets<State> {
   }
 
   /**
-   * Call this before `add`. If the new client's fingerprint differs from that of the open sockets,
+   * Call this before `add`. If the new client was admitted under other settings than the others,
    * this closes them all.
    *
    * During a deployment the Worker and an object can have different settings, and neither knows
    * which are newer. Clients that were admitted under different settings must not communicate, so
    * the new client's settings take precedence.
    */
-  adoptFingerprint(fingerprint: string | undefined): void {
+  adoptSettings(settingsHash: string | undefined): void {
     this.restoreAll()
 
-    if (fingerprint !== undefined && fingerprint !== this.#fingerprint) {
+    if (settingsHash !== undefined && settingsHash !== this.#settingsHash) {
       this.#closeAllAndNotify('edge-changed')
-      this.#fingerprint = fingerprint
+      this.#settingsHash = settingsHash
+      this.#options.onSettingsChanged?.()
     }
   }
 
-  /** The fingerprint that a socket must have. At first, it is that of the object's own settings. */
-  get fingerprint(): string {
-    return this.#fingerprint
+  /** The hash that a socket must have. At first, it is that of the object's own settings. */
+  get settingsHash(): string {
+    return this.#settingsHash
   }
 
   /** False if the sockets were admitted by a Worker whose settings differ from this object's. */
   get wereAdmittedUnderOwnSettings(): boolean {
-    return this.#fingerprint === admissionFingerprint(this.#env)
+    return this.#settingsHash === hashAdmissionSettings(this.#env)
   }
 
   /** Accepts a socket. The platform allows ten tags, and `extraTags` may use three of them. */
@@ -234,7 +238,7 @@ export class Sockets<State> {
       peer,
       payer,
       untilMs,
-      fingerprint: this.#fingerprint,
+      settingsHash: this.#settingsHash,
       version: this.#options.version,
       openedAtMs: Date.now(),
       ...extraTags,
@@ -473,18 +477,18 @@ export class Sockets<State> {
       return false
     }
 
-    const { fingerprint, version } = this.tagsOf(socket)
+    const { settingsHash, version } = this.tagsOf(socket)
     if (version !== this.#options.version) {
       return true
     }
 
     // An application can route sockets directly to its own class, bypassing the edge. Those sockets
-    // have no fingerprint. They may stay, but say nothing about the others.
-    if (fingerprint === undefined) {
+    // have no hash. They may stay, but say nothing about the others.
+    if (settingsHash === undefined) {
       return false
     }
 
-    if (fingerprint !== this.#fingerprint) {
+    if (settingsHash !== this.#settingsHash) {
       return true
     }
 
@@ -512,12 +516,11 @@ export class Sockets<State> {
 }
 
 /**
- * Keeps banned peers out of the object. The decision belongs to features such as the blacklist,
- * which `guards` combines. This class tells them how each socket's peer behaves, and closes the
- * sockets of the peers that they ban.
+ * Keeps banned peers out of the object. It tells the `policy` how each socket's peer behaves, and
+ * closes the sockets of the peers that the policy bans.
  */
 export class SocketBans {
-  readonly guards: PeerGuards
+  readonly policy: BanPolicy
   readonly #sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'isEnrolled' | 'close'>
   readonly #onPeerBanned: ((peer: Uint8Array) => void) | undefined
   /** Saves decoding a socket's `peer` tag for every frame. */
@@ -534,7 +537,7 @@ export class SocketBans {
 
     this.#sockets = sockets
     this.#onPeerBanned = onPeerBanned
-    this.guards = new PeerGuards({ ...host, close: this.closePeer.bind(this) }, recipient)
+    this.policy = createBanPolicy({ ...host, close: this.closePeer.bind(this) }, recipient)
   }
 
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
@@ -546,7 +549,7 @@ export class SocketBans {
   }
 
   async closePeerIfBanned(peer: Uint8Array): Promise<void> {
-    const refusal = await this.guards.checkPeer(peer)
+    const refusal = await this.policy.checkPeer(peer)
     if (refusal !== undefined) {
       this.closePeer(peer, refusal)
     }
@@ -562,7 +565,7 @@ export class SocketBans {
   noteConnected(socket: WebSocket): void {
     const connected = this.#describe(socket)
     if (connected !== undefined) {
-      this.guards.onConnected(connected)
+      this.policy.onConnected(connected)
     }
   }
 
@@ -570,7 +573,7 @@ export class SocketBans {
   noteActive(socket: WebSocket): void {
     const peer = this.#peerOf(socket)
     if (peer !== undefined) {
-      this.guards.onPeerActive(peer)
+      this.policy.onPeerActive(peer)
     }
   }
 
@@ -578,7 +581,7 @@ export class SocketBans {
   noteDropped(socket: WebSocket, reason: string): void {
     const peer = this.#peerOf(socket)
     if (peer !== undefined) {
-      this.guards.onDropped(peer, reason, fromStoredPayer(this.#sockets.tagsOf(socket)))
+      this.policy.onDropped(peer, reason, fromStoredPayer(this.#sockets.tagsOf(socket)))
     }
   }
 
