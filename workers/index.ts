@@ -1,5 +1,12 @@
-// The list of the Durable Object classes that wrangler.toml binds, and a Worker with every feature.
-// Tests run this file. A deploy gets only the enabled features, from scripts/build-edge.ts.
+// The Worker with every feature, and the Durable Object classes that wrangler.toml binds. Tests run
+// this file. A deploy gets only the enabled features, from scripts/build-edge.ts.
+//
+// The hono app is `createEdge`, in routing/edge.ts. A client starts at the routes of bootstrap/,
+// where it gets the edge's settings and a pass. Every request, including those, goes through
+//
+//   1. rate-limit/   load shedding, and the limits of its address and its network
+//   2. routing/      its route's parameters, access rule and body
+//   3. its handler   in bootstrap/, rooms/, mail/, dht/ or a feature, which may call an object
 
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'

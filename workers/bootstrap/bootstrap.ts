@@ -2,6 +2,7 @@
 // edges, and gives it a challenge for its first pass. Features can add parameters and fields of
 // their own through `EdgeFeature.bootstrap`.
 
+import * as v from 'valibot'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type {
@@ -21,12 +22,13 @@ import { METADATA_BYTES_MAX } from '../../protocol/rooms/server/limits.ts'
 import { ACCESS_MODES, accessMode } from '../core/access/authorization.ts'
 import { getAddressOrPrefix, hashAddress } from '../core/client-address.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
+import { route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { getRequestRegion } from '../routing/region.ts'
 import { passChallenge } from './passes.ts'
 import { hasTurn, IceServerSchema, stunOnly } from './turn.ts'
 
-const REGION_SCHEMA = s.oneOf(REGIONS)
+const REGION_SCHEMA = v.picklist(REGIONS)
 /** The weight of this edge, and of any other for which the setting EDGES gives none. */
 const DEFAULT_WEIGHT = 1
 /**
@@ -37,42 +39,44 @@ const DEFAULT_WEIGHT = 1
 const SITE_BYTES = 2
 
 const CORE_FIELD_SCHEMAS = {
-  version: s.object({ software: s.text(), wire: s.count }),
+  version: v.object({ software: v.string(), wire: s.count }),
   network: s.networkName,
   access: s.described(
     'Who may connect: everyone, users with a token, or users that the `authorize` hook allows',
-    s.oneOf(ACCESS_MODES),
+    v.picklist(ACCESS_MODES),
   ),
-  region: s.optional(s.described('The region of the caller, if it is known', REGION_SCHEMA)),
+  region: s.described('The region of the caller, if it is known', v.optional(REGION_SCHEMA)),
   iceServers: s.described(
     'The STUN servers. TURN servers are available from GET /v1/turn, which needs a pass',
-    s.list(IceServerSchema),
+    v.array(IceServerSchema),
   ),
-  turn: s.optional(
-    s.described('Present if GET /v1/turn returns additional ICE servers', s.only(true)),
+  turn: s.described(
+    'Present if GET /v1/turn returns additional ICE servers',
+    v.optional(v.literal(true)),
   ),
-  admin: s.optional(s.described('Present if the edge has an ADMIN_TOKEN', s.only(true))),
-  paths: s.object({
+  admin: s.described('Present if the edge has an ADMIN_TOKEN', v.optional(v.literal(true))),
+  paths: v.object({
     centsMax: s.described(
       'The highest cost of a path that links will choose, in cents per GB',
       s.decimal,
     ),
     turnCents: s.described('The cost of TURN traffic, in cents per GB', s.decimal),
-    site: s.optional(
-      s.described('An id that is equal for callers at the same IP address', s.base64url),
+    site: s.described(
+      'An id that is equal for callers at the same IP address',
+      v.optional(s.base64url),
     ),
   }),
   // Despite its name, this field lists edges, and has nothing to do with TURN.
   relays: s.described(
     'The edges that the caller may use, including this one, best first',
-    s.list(s.object({ url: s.text(), region: s.optional(REGION_SCHEMA) })),
+    v.array(v.object({ url: v.string(), region: v.optional(REGION_SCHEMA) })),
   ),
   challenge: s.described('The challenge to sign when requesting a pass', s.base64url),
   difficulty: s.described(
     'The required proof of work, as the number of zero bits per puzzle',
     s.count,
   ),
-  limits: s.object({
+  limits: v.object({
     messageBytesMax: s.count,
     metadataBytesMax: s.count,
     roomPeersMax: s.count,
@@ -86,55 +90,55 @@ const CORE_FIELD_SCHEMAS = {
 
 export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
   const extensions = features.flatMap(({ bootstrap }) => bootstrap ?? [])
-  const fields = Object.assign(
+  const fields: typeof CORE_FIELD_SCHEMAS = Object.assign(
     {},
     CORE_FIELD_SCHEMAS,
     ...extensions.map((extension) => extension.fields),
   )
+  const query: s.Schemas = Object.assign(
+    { network: s.network },
+    ...extensions.map((extension) => extension.query),
+  )
 
-  return {
+  return route({
     summary: 'Get the information that a client needs to connect',
     access: 'public',
-    query: Object.assign(
-      { network: s.networkName },
-      ...extensions.map((extension) => extension.query),
-    ),
+    query,
     responses: {
       200: s.json(
         'Versions, limits, ICE servers, and a challenge for a pass',
-        s.object(fields, 'Bootstrap'),
+        s.titled('Bootstrap', fields),
       ),
     },
-    handler: serveBootstrap,
-  }
-}
+    async handler(c) {
+      const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
+      const region = getRequestRegion(c.req.raw) || undefined
 
-async function serveBootstrap(c: EdgeContext): Promise<Response> {
-  const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
-  const region = getRequestRegion(c.req.raw) || undefined
+      const [paths, challenge, featureFields] = await Promise.all([
+        pathInfo(c),
+        passChallenge(c),
+        Promise.all(c.get('features').map((feature) => feature.bootstrap?.answer(c))),
+      ])
 
-  const [paths, challenge, featureFields] = await Promise.all([
-    pathInfo(c),
-    passChallenge(c),
-    Promise.all(c.get('features').map((feature) => feature.bootstrap?.answer(c))),
-  ])
+      // JSON leaves out the fields that are undefined.
+      const body = {
+        version: { software: VERSION, wire: WIRE_VERSION },
+        network: c.get('network'),
+        access: accessMode(c),
+        region,
+        iceServers: stunOnly(ICE_SERVERS),
+        relays: rankEdges(new URL(c.req.url).origin, EDGES, region),
+        turn: hasTurn(c.get('settings')) ? true : undefined,
+        admin: ADMIN_TOKEN === undefined ? undefined : true,
+        paths,
+        ...challenge,
+        limits: announcedLimits(roomConfig(c.env)),
+      } satisfies BootstrapResponse
 
-  // JSON leaves out the fields that are undefined.
-  const body: BootstrapResponse = {
-    version: { software: VERSION, wire: WIRE_VERSION },
-    network: c.get('network'),
-    access: accessMode(c),
-    region,
-    iceServers: stunOnly(ICE_SERVERS),
-    relays: rankEdges(new URL(c.req.url).origin, EDGES, region),
-    turn: hasTurn(c.get('settings')) ? true : undefined,
-    admin: ADMIN_TOKEN === undefined ? undefined : true,
-    paths,
-    ...challenge,
-    limits: announcedLimits(roomConfig(c.env)),
-  }
-
-  return c.json(Object.assign(body, ...featureFields))
+      Object.assign(body, ...featureFields)
+      return c.json(body)
+    },
+  })
 }
 
 function announcedLimits(config: RoomConfig): AnnouncedLimits {

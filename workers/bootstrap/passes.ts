@@ -24,6 +24,7 @@ import { admitNewPeer, findBan, minProofOfWorkBits } from '../core/feature-hooks
 import { counters } from '../core/metrics/counters.ts'
 import { NO_LABELS } from '../core/metrics/prometheus.ts'
 import { type ErrorStatus, refuse, refuseWith } from '../core/refusal.ts'
+import { route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { hasFreePass, takeFreePass } from '../rate-limit/rate-limit.ts'
 
@@ -117,13 +118,10 @@ export function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
 // The body has one of two lengths (see protocol/core/admission/pass-request.ts), so a body of any
 // other length is refused before it is parsed.
 
-const Pass = s.object(
-  {
-    pass: s.base64url,
-    expiresAt: s.described('When the pass expires, as a Unix timestamp in milliseconds', s.ms),
-  },
-  'Pass',
-)
+const Pass = s.titled('Pass', {
+  pass: s.base64url,
+  expiresAt: s.described('When the pass expires, as a Unix timestamp in milliseconds', s.ms),
+})
 
 interface PassError {
   readonly status: ErrorStatus
@@ -164,11 +162,11 @@ const ERRORS: Readonly<Record<AdmissionRefusal, PassError>> = {
 }
 
 export const passRoutes: Routes = {
-  'POST /v1/passes': {
+  'POST /v1/passes': route({
     summary: 'Get a pass by proving ownership of a key',
     access: 'public',
     priority: 'high',
-    query: { network: s.networkName },
+    query: { network: s.network },
     body: s.bytes(
       'Challenge, proof of work, public key and signature, in the layout that protocol/core/admission/README.md specifies',
     ),
@@ -189,25 +187,22 @@ export const passRoutes: Routes = {
       415: ['unsupported-media-type'],
       429: ['edge-busy'],
     },
-    handler: servePass,
-  },
-}
+    async handler(c) {
+      const issued = await issuePass(c, c.get('bodyBytes'))
+      if (isAdmissionRefusal(issued)) {
+        const { status, message } = ERRORS[issued]
+        return refuse(c, status, issued, message)
+      }
 
-async function servePass(c: EdgeContext): Promise<Response> {
-  const issued = await issuePass(c, c.get('bodyBytes'))
-  if (isAdmissionRefusal(issued)) {
-    const { status, message } = ERRORS[issued]
-    return refuse(c, status, issued, message)
-  }
+      // Other features, such as the blacklist, may still refuse the peer.
+      const refusal = (await admitNewPeer(c)) ?? (await findBan(c, issued.subject))
+      if (refusal !== undefined) {
+        return refuseWith(c, refusal)
+      }
 
-  // Other features, such as the blacklist, may still refuse the peer.
-  const refusal = (await admitNewPeer(c)) ?? (await findBan(c, issued.subject))
-  if (refusal !== undefined) {
-    return refuseWith(c, refusal)
-  }
+      counters.passesIssued.add(NO_LABELS)
 
-  counters.passesIssued.add(NO_LABELS)
-
-  const answer: s.TypeOf<typeof Pass> = { pass: issued.pass, expiresAt: issued.expiresAtMs }
-  return c.json(answer)
+      return c.json({ pass: issued.pass, expiresAt: issued.expiresAtMs })
+    },
+  }),
 }

@@ -1,6 +1,7 @@
 // The ICE servers of the deployment. The bootstrap route lists the STUN servers, and GET /v1/turn
 // adds short-lived credentials for the operator's own TURN servers, or for Cloudflare's service.
 
+import * as v from 'valibot'
 import { concat, utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url, toHex } from '../../protocol/core/base/formats/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/formats/parsing.ts'
@@ -29,6 +30,7 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { TURN_SERVERS_NAMED } from '../../protocol/core/webrtc/paths/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
+import { route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { isStunUrl, isTurnUrl, type Settings, settings } from '../core/settings.ts'
 import { getRequestRegion } from '../routing/region.ts'
@@ -38,95 +40,83 @@ const TURN_BUCKETS_MAX = 10_000
 /** Number of TURN servers that a connection starts with: the nearest one and a fallback. */
 const TURN_SERVERS_MAX = 2
 
-export const IceServerSchema = s.object(
-  {
-    urls: s.anyOf(s.text(), s.list(s.text())),
-    username: s.optional(s.text()),
-    credential: s.optional(s.text()),
-  },
-  'IceServer',
-)
+export const IceServerSchema = s.titled('IceServer', {
+  urls: v.union([v.string(), v.array(v.string())]),
+  username: v.optional(v.string()),
+  credential: v.optional(v.string()),
+})
 
-const Credentials = s.object(
-  {
-    iceServers: s.list(IceServerSchema),
-    turnServers: s.optional(
-      s.described(
-        'The servers in TURN_URLS, nearest first. Present only if there are several',
-        s.list(s.object({ host: s.text(), score: s.decimal, server: IceServerSchema })),
-      ),
-    ),
-    expiresAtMs: s.nullable(
-      s.described(
-        'When the credentials expire by the clock of the edge, or null if they do not',
-        s.ms,
-      ),
-    ),
-    lifetimeMs: s.nullable(s.described('How long the credentials remain valid', s.ms)),
-  },
-  'TurnCredentials',
-)
+const Credentials = s.titled('TurnCredentials', {
+  iceServers: v.array(IceServerSchema),
+  turnServers: s.described(
+    'The servers in TURN_URLS, nearest first. Present only if there are several',
+    v.optional(v.array(v.object({ host: v.string(), score: s.decimal, server: IceServerSchema }))),
+  ),
+  expiresAtMs: s.described(
+    'When the credentials expire by the clock of the edge, or null if they do not',
+    v.nullable(s.ms),
+  ),
+  lifetimeMs: s.described('How long the credentials remain valid', v.nullable(s.ms)),
+})
+
+/** Shared by all requests of this isolate. */
+const buckets = new BucketTable(TURN_BUCKETS_MAX)
+const RATE = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
 
 export const turnRoutes: Routes = {
-  'GET /v1/turn': {
+  'GET /v1/turn': route({
     summary: 'Get ICE servers, with credentials for TURN',
     // The priority is not high, because the edge can relay messages while a direct connection waits
     // for these credentials.
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
     access: { right: 'join' },
-    query: { network: s.networkName },
+    query: { network: s.network },
     responses: {
       200: s.json('All ICE servers, including those from the bootstrap response', Credentials),
     },
     errors: { 502: ['turn-refused'], 503: ['turn-unavailable'] },
-    handler: serveTurn,
-  },
-}
+    async handler(c) {
+      const settings = c.get('settings')
+      const { subject } = c.get('pass')
+      const configured = settings.ICE_SERVERS
 
-/** Shared by all requests of this isolate. */
-const buckets = new BucketTable(TURN_BUCKETS_MAX)
-const RATE = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
+      if (!hasTurnProvider(settings)) {
+        return c.json({ iceServers: configured, expiresAtMs: null, lifetimeMs: null })
+      }
 
-async function serveTurn(c: EdgeContext): Promise<Response> {
-  const settings = c.get('settings')
-  const { subject } = c.get('pass')
-  const configured = settings.ICE_SERVERS
+      const nowMs = Date.now()
+      const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
+      if (retryAfterMs > 0) {
+        return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', {
+          retryAfterMs,
+        })
+      }
 
-  if (!hasTurnProvider(settings)) {
-    const body: TurnCredentials = { iceServers: configured, expiresAtMs: null, lifetimeMs: null }
-    return c.json(body)
-  }
+      const lifetimeMs = fixedLimits({ TURN_LIFETIME_MS }, c.env).TURN_LIFETIME_MS
+      const issued = await issueCredentials(c, nowMs + lifetimeMs)
+      if (issued === 'turn-refused') {
+        const message =
+          'the TURN service refused to issue credentials; check TURN_KEY_ID and its token'
+        return refuse(c, 502, issued, message)
+      }
 
-  const nowMs = Date.now()
-  const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
-  if (retryAfterMs > 0) {
-    return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', {
-      retryAfterMs,
-    })
-  }
+      if (issued === 'turn-unavailable') {
+        return refuse(c, 503, issued, 'the TURN service is not responding; try again later', {
+          retryAfterMs: TURN_RETRY_MS,
+        })
+      }
 
-  const lifetimeMs = fixedLimits({ TURN_LIFETIME_MS }, c.env).TURN_LIFETIME_MS
-  const issued = await issueCredentials(c, nowMs + lifetimeMs)
-  if (issued === 'turn-refused') {
-    const message = 'the TURN service refused to issue credentials; check TURN_KEY_ID and its token'
-    return refuse(c, 502, issued, message)
-  }
+      const body: TurnCredentials = {
+        ...issued,
+        iceServers: mergeServers(configured, issued.iceServers),
+        expiresAtMs: nowMs + lifetimeMs,
+        lifetimeMs,
+      }
 
-  if (issued === 'turn-unavailable') {
-    return refuse(c, 503, issued, 'the TURN service is not responding; try again later', {
-      retryAfterMs: TURN_RETRY_MS,
-    })
-  }
-
-  const body: TurnCredentials = {
-    ...issued,
-    iceServers: mergeServers(configured, issued.iceServers),
-    expiresAtMs: nowMs + lifetimeMs,
-    lifetimeMs,
-  }
-
-  return c.json(body)
+      return c.json(body)
+    },
+  }),
 }
 
 /** Uses the operator's own TURN servers if there are any, and otherwise Cloudflare's service. */

@@ -19,6 +19,9 @@ import { encode } from '../../protocol/core/wire/frames.ts'
 import { splitSubprotocols } from '../../protocol/core/wire/subprotocols.ts'
 import { countRefusal } from './metrics/counters.ts'
 
+/** A route's own `c.json()` takes only the responses that it declares, but any route may refuse. */
+type AnyContext = Pick<Context, 'body'> & { readonly req: { readonly raw: Request } }
+
 export type ErrorStatus = ClientErrorStatusCode | ServerErrorStatusCode
 
 export interface RefusalOptions {
@@ -91,7 +94,7 @@ function getRefusalStyle(request: Request): RefusalStyle {
 
 /** Like `refuseWith`, for a refusal that is written out at the call. */
 export function refuse(
-  c: Context,
+  c: AnyContext,
   status: ErrorStatus,
   code: string,
   message: string,
@@ -104,7 +107,7 @@ export function refuse(
  * Returns the refusal in the form that the caller can read, which is JSON for an HTTP request and a
  * short-lived socket for an upgrade.
  */
-export function refuseWith(c: Context, refusal: RequestRefusal): Response {
+export function refuseWith(c: AnyContext, refusal: RequestRefusal): Response {
   const { status, code, message, retryAfterMs = 0, headers = {} } = refusal
 
   const style = getRefusalStyle(c.req.raw)
@@ -116,12 +119,13 @@ export function refuseWith(c: Context, refusal: RequestRefusal): Response {
 
   countRefusal(code, 'http')
 
+  const { json } = c as Context
   if (retryAfterMs === 0) {
-    return c.json({ error: { code, message } }, status, headers)
+    return json({ error: { code, message } }, status, headers)
   }
 
   const retryAfter = { 'Retry-After': `${Math.ceil(retryAfterMs / 1_000)}` }
-  return c.json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
+  return json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
 }
 
 /** A Waypost client understands our codes, so it needs the message only for an ambiguous one. */

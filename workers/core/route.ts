@@ -1,101 +1,93 @@
-// How a feature declares a route: who may call it, what it takes, and what it returns. The Worker
-// checks each request against the declaration, and generates /openapi.json from it. `Context` is
-// the request's context, which feature.ts defines and fills in here.
+// `route()` gives a route's handler the types of its valibot schemas, so that the compiler checks
+// `c.req.valid()` and `c.json()`. ../routing/validation.ts checks the requests at run time.
 
-import type { Priority } from '../../protocol/core/base/containers/priority-queue.ts'
-import type { RefusalStyle } from './refusal.ts'
-import type { Body, Schema } from './schema.ts'
+import type * as v from 'valibot'
+import type { EdgeContext, Route } from './feature.ts'
+import type { RouteDeclaration, RouteSchemas } from './route-declaration.ts'
+import type { Body, JsonBody, Schemas } from './schema.ts'
 
-export interface RouteDeclaration<Context> {
-  readonly summary: string
-  readonly description?: string
-  /**
-   * Decides which requests are refused first under overload. By default, reads are `low` and writes
-   * are `normal`.
-   */
-  readonly priority?: Priority
-  readonly access: AccessRuleFor<Context>
-  /** Returns the network of a route that has no query parameter called `network`. */
-  readonly network?: (c: Context) => string
-  /** The schemas of the path's parameters. These, the query and the headers are checked first. */
-  readonly path?: Readonly<Record<string, Schema>>
-  /**
-   * A parameter called `network` names an application's namespace, and becomes
-   * `c.get('network')`.
-   */
-  readonly query?: Readonly<Record<string, Schema>>
-  readonly headers?: Readonly<Record<string, Schema>>
-  /**
-   * Checks a credential that `access` does not cover, and returns a refusal if it is invalid. It
-   * runs before the body is read.
-   */
-  readonly authenticate?: (c: Context) => Promise<Response | undefined>
-  /**
-   * The body is read and checked after the caller has been admitted. It becomes
-   * `c.get('bodyBytes')`, and `getBody(c, schema)` returns it as parsed JSON.
-   */
-  readonly body?: Body
-  /** The maximum size of the body. Defaults to `REQUEST_BYTES_MAX`. */
-  readonly bytesMax?: number
-  /** The successful responses, keyed by status code. */
-  readonly responses: Readonly<Record<number, Body>>
-  /**
-   * The handler's own error codes, keyed by status. Errors from the shared checks are added
-   * automatically.
-   */
-  readonly errors?: Readonly<Record<number, readonly string[]>>
-  /**
-   * How to refuse the socket of a third-party client, which cannot read Waypost's refusal frame.
-   */
-  readonly refusalStyle?: RefusalStyle
-  /** Called when the application denies access to a peer that may have had it before. */
-  readonly onDenied?: (c: Context) => void
-  handler(c: Context): Response | Promise<Response>
+type None = Record<never, never>
+
+/** Declares a route. ../README.md has an example, and route-declaration.ts lists the fields. */
+export function route<
+  Responses extends RouteSchemas['responses'],
+  Path extends Schemas = None,
+  Query extends Schemas = None,
+  Headers extends Schemas = None,
+  Sent extends Body = Body,
+>(
+  declaration: RouteSchemas<Path, Query, Headers, Sent, Responses> &
+    RouteDeclaration<
+      NoInfer<
+        RouteContext<{
+          path: Path
+          query: Query
+          headers: Headers
+          body: Sent
+          responses: Responses
+        }>
+      >,
+      EdgeContext
+    >,
+): Route {
+  return declaration as unknown as Route
 }
-
-/** Who may call a route. ../routing/route-access.ts enforces these rules. */
-export type AccessRuleFor<Context> =
-  /** Everyone, even on a closed edge. */
-  | 'public'
-  /** Holders of the ADMIN_TOKEN. */
-  | 'admin'
-  /** Like `admin`, but everyone if the setting NETWORK_VIEW is `open`. */
-  | 'viewer'
-  /** Like `viewer` on a closed edge, and everyone on an open one. */
-  | 'viewerIfClosed'
-  /** The application's own server. */
-  | 'server'
-  | PeerRuleFor<Context>
-  | ThirdPartyRuleFor<Context>
 
 /**
- * Admits peers that have a pass. If the path has a `:room`, a closed edge also checks that the user
- * may enter that room.
+ * The context of any route that declares at least these fields. A function outside `route()` names
+ * the ones that it needs, as in `RouteContext<{ query: typeof query }>`.
  */
-export interface PeerRuleFor<Context> {
-  /** The right that the user needs on a closed edge. By default, any one right is enough. */
-  readonly right?: 'join' | 'mail' | 'dht'
-  /** If true, the caller needs no pass on an open edge, so the handler cannot rely on one. */
-  readonly anonymous?: boolean
-  /**
-   * Set on routes that a user needs in order to lock out someone who has stolen their key. Neither
-   * the peer's rate limit nor a ban applies to them, because the thief could trigger both. The
-   * limits of the caller's address still apply.
-   */
-  readonly isForRecovery?: boolean
-  /** Returns the only peer that may make this request. */
-  readonly owner?: (c: Context) => Uint8Array
-  /**
-   * For a request about a document, returns the reserved room name that stands for that document.
-   * The user's access must then cover the document.
-   */
-  readonly scope?: (c: Context, peer: Uint8Array) => Promise<string | undefined>
+export type RouteContext<Declared extends Partial<RouteSchemas>> = ValidatedContext<{
+  param: Values<Declared['path']>
+  query: Values<Declared['query']>
+  header: Values<Declared['headers']>
+  json: Declared['body'] extends JsonBody<infer Schema> ? v.InferOutput<Schema> : unknown
+}> &
+  (Declared extends { responses: infer Responses } ? JsonResponder<Responses> : unknown)
+
+type Values<Entries> = Entries extends Schemas
+  ? { readonly [Name in keyof Entries]: v.InferOutput<Entries[Name]> }
+  : unknown
+
+type Target = 'param' | 'query' | 'header' | 'json'
+
+export interface ValidatedContext<Input extends Record<Target, unknown>> extends EdgeContext {
+  readonly req: EdgeContext['req'] & { valid<Name extends Target>(target: Name): Input[Name] }
 }
 
-/** Admits third-party clients, such as PeerJS, which have no pass. */
-export interface ThirdPartyRuleFor<Context> {
-  /** On a closed edge, the user must be allowed to join this room and to send in it. */
-  readonly roomToAuthorize: (c: Context) => string
-  /** Set if clients may use `?token=` for their own purposes, so an open edge must accept it. */
-  readonly allowsForeignTokenParam?: true
+export interface JsonResponder<in out Responses> {
+  json<const Value extends Expected<Responses, Status>, Status extends number = 200>(
+    value: Value & NoInfer<Forbid<ExtraFields<Value, Expected<Responses, Status>>>>,
+    status?: Status,
+    headers?: Record<string, string>,
+  ): Response
 }
+
+type Expected<Responses, Status> = Status extends keyof Responses
+  ? Responses[Status] extends JsonBody<infer Schema>
+    ? Json<Schema>
+    : never
+  : never
+
+/** What a handler may send for a schema. */
+export type Json<Schema extends v.GenericSchema> = DeepReadonly<v.InferInput<Schema>>
+type DeepReadonly<T> = T extends object ? { readonly [Key in keyof T]: DeepReadonly<T[Key]> } : T
+
+/**
+ * The names of the fields, at any depth, that `Declared` lacks. TypeScript itself reports them only
+ * in a plain object literal, and would miss a misspelt optional field in a variable or a spread.
+ */
+type ExtraFields<Value, Declared> = unknown extends Declared
+  ? never
+  : Value extends string | number | boolean | null | undefined
+    ? never
+    : Value extends readonly (infer Item)[]
+      ? ExtraFields<Item, Field<Declared, number>>
+      : {
+          [Name in keyof Value & string]: [Field<Declared, Name>] extends [never]
+            ? Name
+            : ExtraFields<Value[Name], Field<Declared, Name>>
+        }[keyof Value & string]
+
+type Field<T, Name> = T extends object ? (Name extends keyof T ? T[Name] : never) : never
+type Forbid<Names> = [Names] extends [never] ? unknown : { undeclaredField: Names }

@@ -2,6 +2,7 @@
 // Object. On a closed edge, a socket of Waypost's own clients stays open only while its lease is
 // valid, so each of their routes comes with a second one that renews the lease.
 
+import * as v from 'valibot'
 import type { CompatObject } from '../../durable-objects/core/compat/compat-object.ts'
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { OBJECT_FULL_STATUS, setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
@@ -22,6 +23,8 @@ import type {
 } from './feature.ts'
 import { getPayer } from './payments.ts'
 import { refuse } from './refusal.ts'
+import { type RouteContext, route } from './route.ts'
+import type { RouteDeclaration } from './route-declaration.ts'
 import * as s from './schema.ts'
 
 /** How /openapi.json describes the response to an upgrade. */
@@ -36,15 +39,9 @@ export const SOCKET_ROUTE_DEFAULTS = {
   errors: { 426: ['upgrade-required'] },
 } as const
 
-/** A `Route` without the fields of `SOCKET_ROUTE_DEFAULTS`. route.ts documents the others. */
-interface SocketRoute extends SocketParameters {
-  readonly summary: string
-  readonly description?: string
-  readonly errors?: Readonly<Record<number, readonly string[]>>
-  readonly onDenied?: (c: EdgeContext) => void
-  handler(c: EdgeContext): Response | Promise<Response>
+interface SocketRoute<Context> extends Omit<RouteDeclaration<Context, EdgeContext>, 'priority'> {
   /** Takes a request to renew a lease, and returns the stub of the object that holds its socket. */
-  readonly findObject: FindObject
+  readonly findObject: FindObject<Context>
 }
 
 /**
@@ -56,20 +53,23 @@ interface SocketRoute extends SocketParameters {
  *   handler: async (c) => getBoard(c).fetch(await socketRequest(c, {})),
  * })
  */
-export function socketRoute(
+export function socketRoute<Path extends s.Schemas, Query extends s.Schemas>(
   pattern: `/${string}`,
-  { findObject, errors, ...route }: SocketRoute,
+  declaration: { path: Path; query: Query } & SocketRoute<
+    NoInfer<RouteContext<{ path: Path; query: Query }>>
+  >,
 ): Routes {
-  const { access, path, query } = route
-  const open: Route = {
-    ...route,
+  const { path, query } = declaration
+  const { findObject, errors, ...socket } = declaration as unknown as SocketRoute<EdgeContext>
+  const open = {
+    ...socket,
     ...SOCKET_ROUTE_DEFAULTS,
     errors: { ...errors, ...SOCKET_ROUTE_DEFAULTS.errors },
   }
 
   return {
     [`GET ${pattern}`]: open,
-    [`POST ${pattern}/lease`]: leaseRoute({ access, path, query }, findObject),
+    [`POST ${pattern}/lease`]: leaseRoute({ access: socket.access, path, query }, findObject),
   }
 }
 
@@ -104,13 +104,16 @@ export async function socketRequest(
 // ---- leases -------------------------------------------------------------------------------------
 
 /** Returns the object that holds the caller's socket, or undefined if the request names none. */
-type FindObject = (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>
+type FindObject<Context = EdgeContext> = (
+  c: Context,
+  leaseId: string,
+) => LeaseStub | undefined | Promise<LeaseStub | undefined>
 
 /** The part of a socket's route that its lease route repeats. */
 interface SocketParameters {
   readonly access: AccessRule
-  readonly path: Readonly<Record<string, s.Schema>>
-  readonly query: Readonly<Record<string, s.Schema>>
+  readonly path: s.Schemas
+  readonly query: s.Schemas
 }
 
 /**
@@ -118,13 +121,13 @@ interface SocketParameters {
  * so the caller has been authorized again by the time that the handler runs.
  */
 export function leaseRoute(socketRoute: SocketParameters, findObject: FindObject): Route {
-  return {
+  return route({
     ...socketRoute,
     summary: 'Renew the lease of a socket on a closed edge',
     priority: 'high',
     query: {
       ...socketRoute.query,
-      lease: s.described("The lease id from the socket's `renew` message", s.text()),
+      lease: s.described("The lease id from the socket's `renew` message", v.optional(v.string())),
     },
     responses: {
       204: {
@@ -141,12 +144,12 @@ export function leaseRoute(socketRoute: SocketParameters, findObject: FindObject
 
       // Status 204 only confirms the caller's access. The client learns over its socket whether the
       // lease was renewed, so a socket that we cannot find is not an error here.
-      const object = await findObject(c)
+      const leaseId = c.req.valid('query').lease ?? ''
+      const object = await findObject(c, leaseId)
       if (object === undefined) {
         return c.body(null, 204)
       }
 
-      const leaseId = c.req.query('lease') ?? ''
       const isTokenValid = await object.renewLease(leaseId, newLease)
       if (!isTokenValid) {
         // This code makes the client fetch a new token, which is also the cure for a revoked one.
@@ -155,7 +158,7 @@ export function leaseRoute(socketRoute: SocketParameters, findObject: FindObject
 
       return c.body(null, 204)
     },
-  }
+  })
 }
 
 // ---- third-party clients ------------------------------------------------------------------------
@@ -173,8 +176,8 @@ export const COMPAT_CLASSES = { [COMPAT_BINDING]: 'CompatObject' }
 
 /** The query of a third-party client's socket. */
 export const COMPAT_QUERY = {
-  network: s.networkName,
-  token: s.described('The access token, which a closed edge requires', s.text()),
+  network: s.network,
+  token: s.described('The access token, which a closed edge requires', v.optional(v.string())),
 }
 
 /**

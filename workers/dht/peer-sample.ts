@@ -2,6 +2,7 @@
 // peers and edges. The sample contains only peers that have published an announcement, drawn from
 // as many regions as possible. It is served only by an edge that is open to everyone.
 
+import * as v from 'valibot'
 import { BoundedMap } from '../../protocol/core/base/containers/bounded-map.ts'
 import { shuffled } from '../../protocol/core/base/containers/collections.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
@@ -17,6 +18,7 @@ import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
 import type { ClosestEntry } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
+import type { Json, RouteContext } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { queryShard } from './shard-client.ts'
 
@@ -26,8 +28,8 @@ import { queryShard } from './shard-client.ts'
  */
 const CACHED_NETWORKS_MAX = 256
 
-const Peer = s.object({ id: s.peerId, region: s.text(), record: s.base64url })
-type SampledPeer = s.TypeOf<typeof Peer>
+const Peer = v.object({ id: s.peerId, region: v.string(), record: s.base64url })
+type SampledPeer = Json<typeof Peer>
 
 interface CachedSample {
   readonly atMs: number
@@ -40,18 +42,21 @@ interface CachedSample {
  */
 const samples = new BoundedMap<string, CachedSample>(CACHED_NETWORKS_MAX)
 
+const query = {
+  peers: s.described('Set to 1 to include a sample of announced peers', v.optional(v.literal('1'))),
+}
+const Sample = v.object({
+  peers: s.described(
+    'A sample of announced peers. Present only with `peers=1` on an open edge',
+    v.optional(v.array(Peer)),
+  ),
+})
+
 export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
-  query: { peers: s.described('Set to 1 to include a sample of announced peers', s.only('1')) },
-  fields: {
-    peers: s.optional(
-      s.described(
-        'A sample of announced peers. Present only with `peers=1` on an open edge',
-        s.list(Peer),
-      ),
-    ),
-  },
-  async answer(c) {
-    if (c.req.query('peers') !== '1' || accessMode(c) !== 'open') {
+  query,
+  fields: Sample.entries,
+  async answer(c: RouteContext<{ query: typeof query }>): Promise<Json<typeof Sample>> {
+    if (c.req.valid('query').peers !== '1' || accessMode(c) !== 'open') {
       return {}
     }
 

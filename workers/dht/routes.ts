@@ -2,10 +2,11 @@
 // listing a key's providers. Reads need no pass. Writes are verified before they reach a shard.
 
 import { CID } from 'multiformats/cid'
+import * as v from 'valibot'
 import { equalBytes } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/formats/parsing.ts'
-import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
+import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { isPeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
@@ -35,9 +36,10 @@ import {
 } from '../../protocol/dht/types.ts'
 import { cacheScope } from '../core/access/authorization.ts'
 import { hash } from '../core/edge-keys.ts'
-import type { EdgeContext, Route, Routes } from '../core/feature.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
 import { reportOffence } from '../core/feature-hooks.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
+import { type RouteContext, route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { getRequestRegion } from '../routing/region.ts'
 import { getMediaType } from '../routing/validation.ts'
@@ -46,35 +48,34 @@ import { readThroughCaches, verifyAndWrite, type WriteRequest } from './verified
 
 // ---- routes
 
-const Stored = s.object({ expiresAt: s.ms, isNew: s.flag }, 'Stored')
-const ClosestPeers = s.object(
-  { peers: s.list(s.object({ id: s.peerId, record: s.base64url })) },
-  'ClosestPeers',
-)
-const Providers = s.object(
-  {
-    heads: s.described('The signed heads of the provider lists', s.list(s.base64url)),
-    providers: s.list(
-      s.object({
-        peer: s.peerId,
-        head: s.described('Index into `heads`', s.count),
-        index: s.count,
-        path: s.described('Merkle path that proves that the list contains the key', s.base64url),
-        expiresAt: s.ms,
-      }),
-    ),
-  },
-  'Providers',
-)
+const Stored = s.titled('Stored', { expiresAt: s.ms, isNew: v.boolean() })
+const ClosestPeers = s.titled('ClosestPeers', {
+  peers: v.array(v.object({ id: s.peerId, record: s.base64url })),
+})
+const Providers = s.titled('Providers', {
+  heads: s.described('The signed heads of the provider lists', v.array(s.base64url)),
+  providers: v.array(
+    v.object({
+      peer: s.peerId,
+      head: s.described('Index into `heads`', s.count),
+      index: s.count,
+      path: s.described('Merkle path that proves that the list contains the key', s.base64url),
+      expiresAt: s.ms,
+    }),
+  ),
+})
 
-const network = s.networkName
-const key = s.described('A CID, a PeerId, or the multihash of any key', s.text())
+const { network } = s
+const key = s.described('A CID, a PeerId, or the multihash of any key', v.string())
 const limit = (max: number) =>
-  s.described('Maximum number of results', s.integer({ minimum: 1, maximum: max, default: max }))
+  s.described('Maximum number of results', v.optional(s.integer(1, max), max))
+const cacheHeaders = {
+  'If-None-Match': s.described('The ETag of the cached copy', v.optional(v.string())),
+}
 
 const READ_ERRORS = { 400: ['bad-name'], 503: ['busy'] }
-const WRITE_ROUTE: Pick<Route, 'access' | 'responses' | 'errors'> = {
-  access: { right: 'dht' },
+const WRITE_ROUTE = {
+  access: { right: 'dht' } as const,
   responses: {
     200: s.json('The record was already stored', Stored),
     201: s.json('The record was stored', Stored),
@@ -89,9 +90,10 @@ const WRITE_ROUTE: Pick<Route, 'access' | 'responses' | 'errors'> = {
     507: ['over-quota'],
   },
 }
+type WriteContext = RouteContext<typeof WRITE_ROUTE>
 
 export const dhtRoutes: Routes = {
-  'PUT /v1/dht/records/:key': {
+  'PUT /v1/dht/records/:key': route({
     ...WRITE_ROUTE,
     summary: 'Store a value or a signed record',
     path: { key },
@@ -99,11 +101,7 @@ export const dhtRoutes: Routes = {
       network,
       ttl: s.described(
         'How long to store a value, in seconds',
-        s.integer({
-          minimum: 1,
-          maximum: DHT_TTL_SECONDS_MAX.value,
-          default: DHT_TTL_SECONDS_MAX.value,
-        }),
+        v.optional(s.integer(1, DHT_TTL_SECONDS_MAX.value), DHT_TTL_SECONDS_MAX.value),
       ),
     },
     body: s.bytes(
@@ -112,17 +110,38 @@ export const dhtRoutes: Routes = {
       RECORD_TYPE,
     ),
     bytesMax: RECORD_BYTES_MAX,
-    handler: withKey(putRecord),
-  },
-  'GET /v1/dht/records/:key': {
+    async handler(c) {
+      const parsed = parseKey(c.req.valid('param').key)
+      if (parsed === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const body = c.get('bodyBytes')
+      const isSigned = getMediaType(c) === RECORD_TYPE
+      if (!isSigned && body.length > DHT_VALUE_BYTES_MAX) {
+        return refuse(c, 413, 'too-large', ERRORS['too-large'].message)
+      }
+
+      // A signed record arrives complete. A bare value gets its record header here.
+      const ttlSeconds = c.req.valid('query').ttl
+      const record = isSigned
+        ? body
+        : encodeValue({ code: parsed.hashCode, ttlSeconds, value: body })
+      return storeAndRespond(c, { kind: 'put', key: parsed.key, record })
+    },
+  }),
+  'GET /v1/dht/records/:key': route({
     summary: 'Get the value or signed record under a key',
     access: { right: 'dht', anonymous: true },
     path: { key },
     query: {
       network,
-      of: s.described('Which kind to return if the key has both', s.oneOf(['signed', 'value'])),
+      of: s.described(
+        'Which kind to return if the key has both',
+        v.optional(v.picklist(['signed', 'value'])),
+      ),
     },
-    headers: { 'If-None-Match': s.described('The ETag of the cached copy', s.text()) },
+    headers: cacheHeaders,
     responses: {
       200: {
         ...s.bytes('A value or a signed record', s.OCTETS, RECORD_TYPE),
@@ -134,9 +153,46 @@ export const dhtRoutes: Routes = {
       304: { description: 'The cached copy is still current' },
     },
     errors: { ...READ_ERRORS, 404: ['no-such-record'] },
-    handler: withKey(getRecord),
-  },
-  'GET /v1/dht/peers/:target': {
+    async handler(c) {
+      const key = parseKey(c.req.valid('param').key)?.key
+      if (key === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const { of } = c.req.valid('query')
+      const answer = await readThroughCaches(
+        c,
+        of ? { kind: 'get', key, of } : { kind: 'get', key },
+      )
+      if (answer.kind === 'nothing') {
+        return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
+      }
+
+      if (answer.kind !== 'record') {
+        return refuseAnswer(c, answer)
+      }
+
+      // A value is served bare and can be cached.
+      const { bytes, expiresAtMs } = answer
+      const value = readValue(bytes)?.value
+      if (value !== undefined) {
+        const cacheControl = immutableCacheControl(c, expiresAtMs)
+        return serveRecord(c, {
+          body: value,
+          type: s.OCTETS,
+          version: key,
+          cacheControl,
+          expiresAtMs,
+        })
+      }
+
+      // A signed record is served whole, for the reader to verify, and may be replaced at any time.
+      const version = await hash.sha256(bytes)
+      const cacheControl = 'no-cache'
+      return serveRecord(c, { body: bytes, type: RECORD_TYPE, version, cacheControl, expiresAtMs })
+    },
+  }),
+  'GET /v1/dht/peers/:target': route({
     summary: 'Find the announced peers that are closest to a key',
     description: 'In a small network, the answer can be up to a minute old.',
     access: { right: 'dht', anonymous: true },
@@ -144,41 +200,98 @@ export const dhtRoutes: Routes = {
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
     responses: { 200: s.json('Peers, closest first', ClosestPeers) },
     errors: READ_ERRORS,
-    handler: withKey(findClosestPeers, 'target'),
-  },
-  'POST /v1/dht/providers': {
+    async handler(c) {
+      const key = parseKey(c.req.valid('param').target)?.key
+      if (key === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const { limit } = c.req.valid('query')
+      const answer = await queryShard(c, { kind: 'closest', target: key, limit })
+      if (answer.kind !== 'closest') {
+        return refuseAnswer(c, answer)
+      }
+
+      const peers = answer.records.map((entry) => ({
+        id: peerIdText(entry.key),
+        record: toBase64url(entry.bytes),
+      }))
+
+      return c.json({ peers })
+    },
+  }),
+  'POST /v1/dht/providers': route({
     ...WRITE_ROUTE,
     summary: 'List the peer as a provider of up to 1,024 keys',
     query: { network },
     body: s.bytes('A signed provider list'),
     bytesMax: PROVIDER_LIST_BYTES_MAX,
     handler: provide,
-  },
-  'POST /v1/dht/providers/:key': {
+  }),
+  'POST /v1/dht/providers/:key': route({
     ...WRITE_ROUTE,
     summary: 'List the peer as a provider of this key and optionally others',
     path: { key },
     query: { network },
     body: s.bytes('A signed provider list that includes this key'),
     bytesMax: PROVIDER_LIST_BYTES_MAX,
-    handler: withKey(provideKey),
-  },
-  'GET /v1/dht/providers/:key': {
+    /** Stores a provider list, which must contain the key in the path. */
+    async handler(c) {
+      const key = parseKey(c.req.valid('param').key)?.key
+      if (key === undefined) {
+        return refuseBadKey(c)
+      }
+
+      // A malformed list is refused later, when it is verified.
+      const list = readProviderList(c.get('bodyBytes'))
+      if (list !== undefined && !list.keys.some((listed) => equalBytes(listed, key))) {
+        return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
+      }
+
+      return provide(c)
+    },
+  }),
+  'GET /v1/dht/providers/:key': route({
     summary: 'Find the providers of a key',
     access: { right: 'dht', anonymous: true },
     path: { key },
     query: {
       network,
       limit: limit(DHT_PROVIDERS_ANSWERED_MAX),
-      near: s.described('Region to prefer for up to half of the results', s.oneOf(REGIONS)),
+      near: s.described(
+        'Region to prefer for up to half of the results',
+        v.optional(v.picklist(REGIONS)),
+      ),
     },
     responses: { 200: s.json('Providers with their Merkle proofs', Providers) },
     errors: READ_ERRORS,
-    handler: withKey(findProviders),
-  },
+    async handler(c) {
+      const key = parseKey(c.req.valid('param').key)?.key
+      if (key === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const { limit, near = getRequestRegion(c.req.raw) } = c.req.valid('query')
+      const answer = await queryShard(c, { kind: 'providers', key, limit, near })
+      if (answer.kind !== 'providers') {
+        return refuseAnswer(c, answer)
+      }
+
+      return c.json({
+        heads: answer.heads.map(toBase64url),
+        providers: answer.providers.map(({ peer, headIndex, index, path, expiresAtMs }) => ({
+          peer: peerIdText(peer),
+          head: headIndex,
+          index,
+          path: toBase64url(path),
+          expiresAt: expiresAtMs,
+        })),
+      })
+    },
+  }),
 }
 
-// ---- handlers
+// ---- responses
 
 const ERRORS: Readonly<Record<DhtRefusal, { status: ErrorStatus; message: string }>> = {
   malformed: { status: 400, message: 'the body is not a well-formed record' },
@@ -212,71 +325,8 @@ function refuseAnswer(c: EdgeContext, answer: DhtAnswer): Response {
   return refuse(c, status, reason, message, { retryAfterMs })
 }
 
-/** Wraps a handler, and passes it the key that a path parameter names. */
-function withKey(
-  handler: (c: EdgeContext, parsed: ParsedKey) => Promise<Response>,
-  parameter = 'key',
-) {
-  return async (c: EdgeContext) => {
-    const parsed = parseKey(c.req.param(parameter) ?? '')
-    if (parsed === undefined) {
-      const message = 'invalid key; use a CID, a PeerId, or a multihash of 32 bytes'
-      return refuse(c, 400, 'bad-name', message)
-    }
-
-    return handler(c, parsed)
-  }
-}
-
-async function putRecord(c: EdgeContext, parsed: ParsedKey): Promise<Response> {
-  const body = c.get('bodyBytes')
-  // A signed record arrives complete. A bare value gets its record header here.
-  const record = getMediaType(c) === RECORD_TYPE ? body : toValueRecord(c, parsed, body)
-  if (record === undefined) {
-    return refuse(c, 413, 'too-large', ERRORS['too-large'].message)
-  }
-
-  return storeAndRespond(c, { kind: 'put', key: parsed.key, record })
-}
-
-/** Returns undefined if the value is too large. */
-function toValueRecord(
-  c: EdgeContext,
-  { hashCode }: ParsedKey,
-  value: Uint8Array,
-): Uint8Array | undefined {
-  if (value.length > DHT_VALUE_BYTES_MAX) {
-    return undefined
-  }
-
-  const ttlSeconds = Number(c.req.query('ttl') ?? DHT_TTL_SECONDS_MAX.value)
-  return encodeValue({ code: hashCode, ttlSeconds, value })
-}
-
-async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
-  const of = c.req.query('of') as 'signed' | 'value' | undefined
-  const answer = await readThroughCaches(c, of ? { kind: 'get', key, of } : { kind: 'get', key })
-  if (answer.kind === 'nothing') {
-    return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
-  }
-
-  if (answer.kind !== 'record') {
-    return refuseAnswer(c, answer)
-  }
-
-  // A value is served bare and can be cached.
-  const { bytes, expiresAtMs } = answer
-  const value = readValue(bytes)?.value
-  if (value !== undefined) {
-    const cacheControl = immutableCacheControl(c, expiresAtMs)
-    return serveRecord(c, { body: value, type: s.OCTETS, version: key, cacheControl, expiresAtMs })
-  }
-
-  // A signed record is served whole, for the reader to verify, and may be replaced at any time.
-  const version = await hash.sha256(bytes)
-  const cacheControl = 'no-cache'
-  return serveRecord(c, { body: bytes, type: RECORD_TYPE, version, cacheControl, expiresAtMs })
-}
+const refuseBadKey = (c: EdgeContext) =>
+  refuse(c, 400, 'bad-name', 'invalid key; use a CID, a PeerId, or a multihash of 32 bytes')
 
 interface ServedRecord {
   readonly body: Uint8Array
@@ -287,14 +337,17 @@ interface ServedRecord {
   readonly expiresAtMs: number
 }
 
-function serveRecord(c: EdgeContext, record: ServedRecord): Response {
+function serveRecord(
+  c: RouteContext<{ headers: typeof cacheHeaders }>,
+  record: ServedRecord,
+): Response {
   const headers = {
     'X-Expires-At': `${record.expiresAtMs}`,
     'Cache-Control': record.cacheControl,
     ETag: `"${toBase64url(record.version)}"`,
   }
 
-  if (matchesEtag(headers.ETag, c.req.header('If-None-Match'))) {
+  if (matchesEtag(headers.ETag, c.req.valid('header')['If-None-Match'])) {
     return c.body(null, 304, headers)
   }
 
@@ -315,60 +368,12 @@ function matchesEtag(tag: string, header: string | undefined): boolean {
   return tags.includes(tag) || tags.includes('*')
 }
 
-async function findClosestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
-  const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
-  const answer = await queryShard(c, { kind: 'closest', target: key, limit })
-  if (answer.kind !== 'closest') {
-    return refuseAnswer(c, answer)
-  }
-
-  const peers = answer.records.map((entry) => ({
-    id: peerIdText(entry.key),
-    record: toBase64url(entry.bytes),
-  }))
-
-  return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
-}
-
-function provide(c: EdgeContext): Promise<Response> {
+function provide(c: WriteContext): Promise<Response> {
   return storeAndRespond(c, { kind: 'provide', list: c.get('bodyBytes') })
 }
 
-/** Stores a provider list, which must contain the key in the path. */
-async function provideKey(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
-  // A malformed list is refused later, when it is verified.
-  const list = readProviderList(c.get('bodyBytes'))
-  if (list !== undefined && !list.keys.some((listed) => equalBytes(listed, key))) {
-    return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
-  }
-
-  return provide(c)
-}
-
-async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
-  const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
-  const near = (c.req.query('near') as Region | undefined) ?? getRequestRegion(c.req.raw)
-  const answer = await queryShard(c, { kind: 'providers', key, limit, near })
-  if (answer.kind !== 'providers') {
-    return refuseAnswer(c, answer)
-  }
-
-  const body: s.TypeOf<typeof Providers> = {
-    heads: answer.heads.map(toBase64url),
-    providers: answer.providers.map(({ peer, headIndex, index, path, expiresAtMs }) => ({
-      peer: peerIdText(peer),
-      head: headIndex,
-      index,
-      path: toBase64url(path),
-      expiresAt: expiresAtMs,
-    })),
-  }
-
-  return c.json(body)
-}
-
 /** Sends a write on behalf of the peer that the request's pass was issued to. */
-async function storeAndRespond(c: EdgeContext, request: WriteRequest): Promise<Response> {
+async function storeAndRespond(c: WriteContext, request: WriteRequest): Promise<Response> {
   const { subject } = c.get('pass')
   const answer = await verifyAndWrite(c, request, subject)
 
@@ -382,8 +387,7 @@ async function storeAndRespond(c: EdgeContext, request: WriteRequest): Promise<R
   }
 
   const { expiresAtMs, isNew } = answer
-  const body: s.TypeOf<typeof Stored> = { expiresAt: expiresAtMs, isNew }
-  return c.json(body, isNew ? 201 : 200)
+  return c.json({ expiresAt: expiresAtMs, isNew }, isNew ? 201 : 200)
 }
 
 // ---- the key in a path, which may be a CID, a PeerId or a bare multihash

@@ -18,7 +18,13 @@ import type { EdgeContext } from '../core/feature.ts'
 import { getPayer } from '../core/payments.ts'
 import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../features/users/index.ts'
-import { getFirstMailbox, getMailboxInSlot, getOwner, type MailboxStub } from './mailbox-objects.ts'
+import {
+  getFirstMailbox,
+  getMailboxInSlot,
+  getOwner,
+  type MailboxContext,
+  type MailboxStub,
+} from './mailbox-objects.ts'
 
 type Applicant = Pick<DeviceRequest, 'id' | 'opensMail'>
 
@@ -112,9 +118,9 @@ interface RegisteredDevice {
  * Returns the mailbox of the device that the request names, and adds that device to the device
  * table if it is new. Call this only for the authenticated owner.
  */
-export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
+export async function registerDevice(c: MailboxContext): Promise<RegisteredDevice | Response> {
   const owner = getOwner(c)
-  const deviceId = c.req.query('device')
+  const deviceId = c.req.valid('query').device
   if (deviceId === undefined) {
     return { stub: getFirstMailbox(c, owner), announcements: [] }
   }
@@ -134,8 +140,8 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
  * user does it from another device, and otherwise until the mailbox is deleted. We can trust
  * `isSelf`, because it gives the client no further rights.
  */
-function whoRemoves(c: EdgeContext): DeviceRemoval['removedBy'] {
-  if (c.req.query('isSelf') === '1') {
+function whoRemoves(c: EdgeContext, isSelf: boolean): DeviceRemoval['removedBy'] {
+  if (isSelf) {
     return 'itself'
   }
 
@@ -166,14 +172,14 @@ export const devices: DeviceStore = {
   /** Lets mail wait for a user who has never logged in, and so has no device yet. */
   prepare: (c, owner) => getFirstMailbox(c, owner).prepareForFirstDevice(),
 
-  async remove(c, owner, deviceId, reason) {
+  async remove(c, owner, deviceId, reason, isSelf = false) {
     // The removed device must not return under a new id with its old token. So from now on, the
     // device table refuses new devices whose token is older than the caller's.
     const callerTokenIssuedAt = c.get('access')?.issuedAt
     const slot = await getFirstMailbox(c, owner).removeDevice({
       id: deviceId,
       issuedAtMs: callerTokenIssuedAt?.getTime() ?? 0,
-      removedBy: whoRemoves(c),
+      removedBy: whoRemoves(c, isSelf),
     })
 
     if (slot !== undefined) {

@@ -1,6 +1,8 @@
 // HTTP routes for a mailbox's envelopes. Anyone can put one, but only the owner can read and delete
 // them.
 
+import * as v from 'valibot'
+import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import {
   MAILBOX_ACK_IDS_MAX,
@@ -11,9 +13,10 @@ import type { BatchOutcome } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import { proofOfWorkAudience } from '../bootstrap/passes.ts'
 import { addressTag } from '../core/client-address.ts'
-import type { EdgeContext, Routes } from '../core/feature.ts'
+import type { Routes } from '../core/feature.ts'
 import { getPayer } from '../core/payments.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
+import { type RouteContext, route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import {
   findDeviceMailbox,
@@ -27,38 +30,36 @@ import {
   SENDER,
 } from './mailbox-objects.ts'
 
-const StoredEnvelope = s.object(
-  {
-    id: s.base64url,
-    known: s.described('Whether the mailbox already had this envelope', s.flag),
-    expiresAt: s.ms,
-  },
-  'StoredEnvelope',
-)
-const StoredEnvelopes = s.object(
-  {
-    stored: s.list(StoredEnvelope),
-    hasNewUnreadable: s.optional(
-      s.described('The device list names unreadable envelopes that `listVersion` did not', s.flag),
-    ),
-  },
-  'StoredEnvelopes',
-)
-const EnvelopePage = s.object(
-  {
-    messages: s.list(
-      s.object({
-        id: s.base64url,
-        priority: s.priority,
-        storedAtMs: s.described('When it was stored', s.ms),
-        envelope: s.base64url,
-      }),
-    ),
-    cursor: s.described('Where the next page begins', s.base64url),
-    more: s.flag,
-  },
-  'EnvelopePage',
-)
+const StoredEnvelope = s.titled('StoredEnvelope', {
+  id: s.base64url,
+  known: s.described('Whether the mailbox already had this envelope', v.boolean()),
+  expiresAt: s.ms,
+})
+const StoredEnvelopes = s.titled('StoredEnvelopes', {
+  stored: v.array(StoredEnvelope),
+  hasNewUnreadable: s.described(
+    'The device list names unreadable envelopes that `listVersion` did not',
+    v.optional(v.boolean()),
+  ),
+})
+const EnvelopePage = s.titled('EnvelopePage', {
+  messages: v.array(
+    v.object({
+      id: s.base64url,
+      priority: v.picklist(PRIORITIES),
+      storedAtMs: s.described('When it was stored', s.ms),
+      envelope: s.base64url,
+    }),
+  ),
+  cursor: s.described('Where the next page begins', s.base64url),
+  more: v.boolean(),
+})
+
+const PUT_RESPONSES = {
+  200: s.json('The listed envelopes were already stored', StoredEnvelopes),
+  201: s.json('The listed envelopes have been stored', StoredEnvelopes),
+}
+type PutContext = RouteContext<{ responses: typeof PUT_RESPONSES }>
 
 const path = { id: s.peerId }
 
@@ -67,7 +68,7 @@ const ID_PATTERN = '[\\w-]{21}[AQgw]'
 const ID_LIST_PATTERN = `^${ID_PATTERN}(,${ID_PATTERN})*$`
 
 export const envelopeRoutes: Routes = {
-  'POST /v1/mailboxes/:id/messages': {
+  'POST /v1/mailboxes/:id/messages': route({
     summary: 'Put envelopes into a mailbox',
     description:
       'The response lists the stored envelopes. Resend any others. An error means that none was stored.',
@@ -77,15 +78,12 @@ export const envelopeRoutes: Routes = {
       ...mailboxQuery,
       listVersion: s.described(
         'Refuse the put if the devices have changed since this version of their list',
-        s.base64url,
+        v.optional(s.base64url),
       ),
     },
     body: s.bytes('A batch of envelopes with their proofs (protocol/mail/mailbox/README.md)'),
     bytesMax: MAILBOX_FRAME_BYTES_MAX,
-    responses: {
-      200: s.json('The listed envelopes were already stored', StoredEnvelopes),
-      201: s.json('The listed envelopes have been stored', StoredEnvelopes),
-    },
+    responses: PUT_RESPONSES,
     errors: {
       400: ['malformed'],
       403: ['bad-access', 'not-logged-in', 'bad-proof-of-work', 'blocked'],
@@ -95,25 +93,83 @@ export const envelopeRoutes: Routes = {
       415: ['unsupported-media-type'],
       507: ['over-quota'],
     },
-    handler: putEnvelopes,
-  },
-  'GET /v1/mailboxes/:id/messages': {
+    /**
+     * Stores a batch of envelopes. The request is idempotent, because a mailbox stores each
+     * envelope only once.
+     */
+    async handler(c) {
+      const owner = getOwner(c)
+      const { device, listVersion } = c.req.valid('query')
+      const target = { device, listVersion }
+      const batch = c.get('bodyBytes')
+      const payer = await getPayer(c)
+      const context = {
+        audience: await proofOfWorkAudience(c),
+        addressHash: await addressTag(c.req.raw, c.env),
+        userSource: await findUserSource(c),
+      }
+
+      const answer = await getFirstMailbox(c, owner).putOrRoute(target, batch, context, payer)
+
+      switch (answer.kind) {
+        case 'slot': {
+          const outcome =
+            answer.outcome ??
+            (await getMailboxInSlot(c, owner, answer.slot).put(batch, context, payer))
+          return answerPut(c, outcome, answer.hasNewUnreadable)
+        }
+        case 'unknownDevice':
+          return refuseUnknownDevice(c)
+        case 'devicesChanged': {
+          const problem = 'the device list has changed; see GET /v1/mailboxes/:id/devices'
+          return refuse(c, 409, 'devices-changed', problem)
+        }
+      }
+    },
+  }),
+  'GET /v1/mailboxes/:id/messages': route({
     summary: "Read a mailbox's envelopes without deleting them",
     access: OWNER,
     path,
     query: {
       ...mailboxQuery,
-      cursor: s.described('The cursor returned with the previous page', s.base64url),
+      cursor: s.described('The cursor returned with the previous page', v.optional(s.base64url)),
       limit: s.described(
         'Maximum number of envelopes per page',
-        s.integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX }),
+        v.optional(s.integer(1), MAILBOX_PAGE_ENVELOPES_MAX),
       ),
     },
     responses: { 200: s.json('A page', EnvelopePage) },
     errors: { 404: ['no-such-mailbox'] },
-    handler: readEnvelopes,
-  },
-  'DELETE /v1/mailboxes/:id/messages/:ids': {
+    async handler(c) {
+      const { cursor, limit } = c.req.valid('query')
+      const stub = await findDeviceMailbox(c)
+      if (stub === undefined) {
+        return refuseUnknownDevice(c)
+      }
+
+      const cursorBytes = cursor === undefined ? undefined : decodeOrEmpty(cursor)
+      const page = await stub.page(cursorBytes, limit, await getPayer(c))
+      if (page === undefined) {
+        const problem = 'invalid cursor; use the cursor of the previous page, or none to start over'
+        return refuse(c, 400, 'malformed', problem)
+      }
+
+      const messages = page.envelopes.map(({ id, priority, storedAtMs, envelope }) => ({
+        id: toBase64url(id),
+        priority,
+        storedAtMs,
+        envelope: toBase64url(envelope),
+      }))
+
+      return c.json({
+        messages,
+        cursor: toBase64url(page.cursor),
+        more: page.more,
+      })
+    },
+  }),
+  'DELETE /v1/mailboxes/:id/messages/:ids': route({
     summary: 'Delete envelopes',
     // Deleting frees space, so it must keep working under overload.
     priority: 'critical',
@@ -122,25 +178,53 @@ export const envelopeRoutes: Routes = {
       ...path,
       ids: s.described(
         'Ids of envelopes, separated by commas',
-        s.text({
-          pattern: ID_LIST_PATTERN,
-          $comment: 'ids of 16 bytes in base64url, separated by commas',
-        }),
+        v.pipe(
+          v.string(),
+          v.regex(
+            new RegExp(ID_LIST_PATTERN),
+            'must be ids of 16 bytes in base64url, separated by commas',
+          ),
+        ),
       ),
     },
     query: {
       ...mailboxQuery,
-      unreadable: s.described('Tell senders that decryption failed', s.only('1')),
+      unreadable: s.described('Tell senders that decryption failed', v.optional(v.literal('1'))),
     },
     responses: {
       200: s.json(
         'The number of envelopes deleted',
-        s.object({ deleted: s.count }, 'DeletedEnvelopes'),
+        s.titled('DeletedEnvelopes', { deleted: s.count }),
       ),
     },
     errors: { 404: ['no-such-mailbox'] },
-    handler: deleteEnvelopes,
-  },
+    async handler(c) {
+      const ids = c.req.valid('param').ids.split(',').map(decodeOrEmpty)
+      if (ids.length > MAILBOX_ACK_IDS_MAX) {
+        const problem = `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`
+        return refuse(c, 413, 'too-large', problem)
+      }
+
+      const stub = await findDeviceMailbox(c)
+      if (stub === undefined) {
+        return refuseUnknownDevice(c)
+      }
+
+      if (c.req.valid('query').unreadable) {
+        await getFirstMailbox(c, getOwner(c)).noteUnreadable(
+          ids.map(toBase64url),
+          await getPayer(c),
+        )
+      }
+
+      const deleted = await stub.deleteEnvelopes(ids)
+      if (deleted === undefined) {
+        return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
+      }
+
+      return c.json({ deleted })
+    },
+  }),
 }
 
 const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> = {
@@ -167,110 +251,21 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
   internal: [500, 'the mailbox could not store the envelope; send it again'],
 }
 
-/**
- * Stores a batch of envelopes. The request is idempotent, because a mailbox stores each envelope
- * only once.
- */
-async function putEnvelopes(c: EdgeContext): Promise<Response> {
-  const owner = getOwner(c)
-  const target = { device: c.req.query('device'), listVersion: c.req.query('listVersion') }
-  const batch = c.get('bodyBytes')
-  const payer = await getPayer(c)
-  const context = {
-    audience: await proofOfWorkAudience(c),
-    addressHash: await addressTag(c.req.raw, c.env),
-    userSource: await findUserSource(c),
-  }
-
-  const answer = await getFirstMailbox(c, owner).putOrRoute(target, batch, context, payer)
-
-  switch (answer.kind) {
-    case 'slot': {
-      const outcome =
-        answer.outcome ?? (await getMailboxInSlot(c, owner, answer.slot).put(batch, context, payer))
-      return answerPut(c, outcome, answer.hasNewUnreadable)
-    }
-    case 'unknownDevice':
-      return refuseUnknownDevice(c)
-    case 'devicesChanged': {
-      const problem = 'the device list has changed; see GET /v1/mailboxes/:id/devices'
-      return refuse(c, 409, 'devices-changed', problem)
-    }
-  }
-}
-
-function answerPut(c: EdgeContext, result: BatchOutcome, hasNewUnreadable: boolean): Response {
+function answerPut(c: PutContext, result: BatchOutcome, hasNewUnreadable: boolean): Response {
   if (!result.ok) {
     const { reason, retryAfterMs } = result
     const [status, problem] = PUT_ERRORS[reason]
     return refuse(c, status, reason, problem, { retryAfterMs })
   }
 
-  const stored: s.TypeOf<typeof StoredEnvelope>[] = result.stored.map(
-    ({ id, known, expiresAtMs }) => ({
-      id: toBase64url(id),
-      known,
-      expiresAt: expiresAtMs,
-    }),
-  )
+  const stored = result.stored.map(({ id, known, expiresAtMs }) => ({
+    id: toBase64url(id),
+    known,
+    expiresAt: expiresAtMs,
+  }))
 
   const hasNew = stored.some(({ known }) => !known)
   return c.json({ stored, ...(hasNewUnreadable && { hasNewUnreadable }) }, hasNew ? 201 : 200)
-}
-
-async function readEnvelopes(c: EdgeContext): Promise<Response> {
-  const cursor = c.req.query('cursor')
-  const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
-  const stub = await findDeviceMailbox(c)
-  if (stub === undefined) {
-    return refuseUnknownDevice(c)
-  }
-
-  const cursorBytes = cursor === undefined ? undefined : decodeOrEmpty(cursor)
-  const page = await stub.page(cursorBytes, limit, await getPayer(c))
-  if (page === undefined) {
-    const problem = 'invalid cursor; use the cursor of the previous page, or none to start over'
-    return refuse(c, 400, 'malformed', problem)
-  }
-
-  const messages = page.envelopes.map(({ id, priority, storedAtMs, envelope }) => ({
-    id: toBase64url(id),
-    priority,
-    storedAtMs,
-    envelope: toBase64url(envelope),
-  }))
-
-  const body: s.TypeOf<typeof EnvelopePage> = {
-    messages,
-    cursor: toBase64url(page.cursor),
-    more: page.more,
-  }
-
-  return c.json(body)
-}
-
-async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
-  const ids = (c.req.param('ids') ?? '').split(',').map(decodeOrEmpty)
-  if (ids.length > MAILBOX_ACK_IDS_MAX) {
-    const problem = `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`
-    return refuse(c, 413, 'too-large', problem)
-  }
-
-  const stub = await findDeviceMailbox(c)
-  if (stub === undefined) {
-    return refuseUnknownDevice(c)
-  }
-
-  if (c.req.query('unreadable')) {
-    await getFirstMailbox(c, getOwner(c)).noteUnreadable(ids.map(toBase64url), await getPayer(c))
-  }
-
-  const deleted = await stub.deleteEnvelopes(ids)
-  if (deleted === undefined) {
-    return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
-  }
-
-  return c.json({ deleted })
 }
 
 /**

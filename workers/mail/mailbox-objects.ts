@@ -4,6 +4,7 @@
 // A mailbox's id is the peer id of its owner, which all of a user's devices share. The object in
 // slot 0 also stores the device table, and handles the requests that name no device.
 
+import * as v from 'valibot'
 import type { RelayMailbox } from '../../durable-objects/mail/index.ts'
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
@@ -15,6 +16,7 @@ import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import { hash, keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, PeerRule, Route, Stub } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
+import type { RouteContext } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 
 export type MailboxStub = Stub<RelayMailbox>
@@ -23,9 +25,19 @@ interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
 }
 
-/** Returns the owner's id from the request's path, which the route's schema has validated. */
-export function getOwner(c: EdgeContext): PeerId {
-  return c.req.param('id') as PeerId
+export const mailboxQuery = {
+  network: s.network,
+  device: s.described("One of the owner's devices. Default: the first", v.optional(s.peerId)),
+}
+
+type OwnerContext = RouteContext<{ path: { id: typeof s.peerId } }>
+export type MailboxContext = RouteContext<{
+  path: { id: typeof s.peerId }
+  query: typeof mailboxQuery
+}>
+
+export function getOwner(c: OwnerContext): PeerId {
+  return c.req.valid('param').id
 }
 
 /** Returns the mailbox in slot 0, which also stores the list of devices. It may not exist yet. */
@@ -43,9 +55,9 @@ export function getMailboxInSlot(c: EdgeContext, owner: PeerId, slot: number): M
  * Returns the mailbox of the device that the request names, or undefined if the owner has no such
  * device.
  */
-export async function findDeviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
+export async function findDeviceMailbox(c: MailboxContext): Promise<MailboxStub | undefined> {
   const owner = getOwner(c)
-  const device = c.req.query('device')
+  const { device } = c.req.valid('query')
   if (device === undefined) {
     return getFirstMailbox(c, owner)
   }
@@ -64,21 +76,16 @@ export function refuseUnknownDevice(c: EdgeContext): Response {
 // The owner proves its peer id with a pass. On an open edge senders need none, because each
 // envelope carries a proof of its own.
 
-export const mailboxQuery = {
-  network: s.networkName,
-  device: s.described("One of the owner's devices. Default: the first", s.peerId),
-}
-
 const OWNER_HEADERS = {
   [DEVICE_KEY_HEADER]: s.described(
     "The secret whose SHA-256 is the device's id. A user's own requests need it",
-    s.base64urlBytes(32),
+    v.optional(s.base64urlBytes(32)),
   ),
 }
 
-export const OWNER: PeerRule = {
+export const OWNER: PeerRule<MailboxContext> = {
   right: 'mail',
-  owner: (c) => parsePeerId(c.req.param('id') ?? ''),
+  owner: (c) => parsePeerId(c.req.valid('param').id),
 }
 export const SENDER: PeerRule = { right: 'mail', anonymous: true }
 
@@ -86,7 +93,7 @@ export const SENDER: PeerRule = { right: 'mail', anonymous: true }
  * Returns the number by which this mailbox knows the calling user, whichever device, identity or
  * address they use. The application's server counts as a user too.
  */
-export async function findUserSource(c: EdgeContext): Promise<number | undefined> {
+export async function findUserSource(c: OwnerContext): Promise<number | undefined> {
   const userId = c.get('userId')
   if (userId === undefined) {
     return undefined
@@ -109,7 +116,7 @@ export function withDeviceCheck(route: Route): Route {
   const handler: Route['handler'] = async (c) => {
     // An owner without a login is just a key pair, and whoever holds that key has all its rights.
     const isLoggedIn = c.get('userId') !== undefined
-    const problem = isLoggedIn ? await findDeviceProblem(c) : undefined
+    const problem = isLoggedIn ? await findDeviceProblem(c as MailboxContext) : undefined
 
     return problem === undefined ? route.handler(c) : refuse(c, 403, 'not-allowed', problem)
   }
@@ -118,8 +125,8 @@ export function withDeviceCheck(route: Route): Route {
 }
 
 /** Resolves to the reason why the calling device may not use the mailbox, or else to undefined. */
-async function findDeviceProblem(c: EdgeContext): Promise<string | undefined> {
-  const namedDevice = c.req.query('device')
+async function findDeviceProblem(c: MailboxContext): Promise<string | undefined> {
+  const namedDevice = c.req.valid('query').device
   if (namedDevice !== undefined) {
     return findKeyProblem(c, namedDevice)
   }

@@ -1,6 +1,7 @@
 // The routes for a mailbox's socket, for the list of its owner's devices, for the rules that say
 // who may send to it, and for Web Push.
 
+import * as v from 'valibot'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -20,14 +21,15 @@ import { hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { getPayer, pay } from '../core/payments.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
+import { route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
-import { getBody } from '../routing/validation.ts'
 import { registerDevice } from './devices.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
+  type MailboxContext,
   mailboxQuery,
   OWNER,
   refuseUnknownDevice,
@@ -35,39 +37,36 @@ import {
 } from './mailbox-objects.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
 
-const DeviceList = s.object(
-  {
-    devices: s.described('The active devices. Send one envelope to each', s.list(s.peerId)),
-    version: s.described('Pass it as `listVersion` when you put envelopes', s.base64url),
-    mailboxTags: s.described(
-      'For each device, a value that changes if its mailbox is emptied',
-      s.list(s.base64url),
-    ),
-    hasRemovals: s.optional(s.described('Whether a device has ever been removed', s.flag)),
-    lacksMail: s.optional(s.described('Whether there are devices, but none with mail', s.flag)),
-    unreadable: s.described(
-      'The latest envelopes that a device could not decrypt',
-      s.list(s.base64url),
-    ),
-    first: s.described(
-      'The device that is used when a request does not name one',
-      s.nullable(s.peerId),
-    ),
-  },
-  'DeviceList',
-)
-const AccessRulesBody = s.object(
-  {
+const DeviceList = s.titled('DeviceList', {
+  devices: s.described('The active devices. Send one envelope to each', v.array(s.peerId)),
+  version: s.described('Pass it as `listVersion` when you put envelopes', s.base64url),
+  mailboxTags: s.described(
+    'For each device, a value that changes if its mailbox is emptied',
+    v.array(s.base64url),
+  ),
+  hasRemovals: s.described('Whether a device has ever been removed', v.optional(v.boolean())),
+  lacksMail: s.described('Whether there are devices, but none with mail', v.optional(v.boolean())),
+  unreadable: s.described(
+    'The latest envelopes that a device could not decrypt',
+    v.array(s.base64url),
+  ),
+  first: s.described(
+    'The device that is used when a request does not name one',
+    v.nullable(s.peerId),
+  ),
+})
+const AccessRulesBody = v.pipe(
+  s.strictObject({
     keys: s.described(
       'Access keys. A sender with one of these needs no proof of work',
-      s.list(s.base64urlBytes(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
+      v.pipe(v.array(s.base64urlBytes(ACCESS_KEY_BYTES)), v.maxLength(MAILBOX_ACCESS_KEYS_MAX)),
     ),
     strangers: s.described(
       'Whether other senders may write with a login or a proof of work',
-      s.flag,
+      v.boolean(),
     ),
-  },
-  'AccessRules',
+  }),
+  v.title('AccessRules'),
 )
 
 const path = { id: s.peerId }
@@ -78,22 +77,64 @@ export const mailboxRoutes: Routes = {
     access: OWNER,
     path,
     query: mailboxQuery,
-    handler: openMailbox,
+    async handler(c) {
+      const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
+      if (hello === undefined) {
+        return refuseUpgrade(c.req.raw, 'bad-request')
+      }
+
+      if (hello.version !== WIRE_VERSION) {
+        return refuseUpgrade(c.req.raw, 'version-mismatch')
+      }
+
+      const device = await registerDevice(c)
+      if (device instanceof Response) {
+        return device
+      }
+
+      // The announcements say which of the owner's devices were displaced while this one was
+      // offline.
+      const headers = {
+        [HELLO_HEADER]: toBase64url(encodeMail(hello)),
+        [ANNOUNCEMENTS_HEADER]: device.announcements.map(toBase64url).join(),
+      }
+
+      return device.stub.fetch(await socketRequest(c, headers))
+    },
     findObject: (c) => findDeviceMailbox(c),
   }),
-  'GET /v1/mailboxes/:id/devices': {
+  'GET /v1/mailboxes/:id/devices': route({
     summary: "List the devices of a mailbox's owner",
     access: SENDER,
     priority: 'normal',
     path,
-    query: { network: s.networkName },
+    query: { network: s.network },
     responses: {
       200: s.json('The devices. The list is empty if none has set up mail', DeviceList),
     },
-    handler: listDevices,
-  },
+    async handler(c) {
+      const listing = await getFirstMailbox(c, getOwner(c)).listing()
+      const { devices: allDevices, activeIds, removedAtMs, unreadable } = listing
+      const { mailboxTags, version } = await tagListing(hash, listing)
+
+      const hasRemovals = removedAtMs !== undefined
+      const lacksMail = activeIds.length === 0 && allDevices.some(({ isRemoved }) => !isRemoved)
+
+      return c.json({
+        devices: activeIds,
+        mailboxTags,
+        version,
+        // This is the device in the first slot, even if it is inactive or has been removed.
+        first: allDevices[0]?.id ?? null,
+        unreadable,
+        // The flags are present only if they are true.
+        ...(hasRemovals && { hasRemovals }),
+        ...(lacksMail && { lacksMail }),
+      })
+    },
+  }),
   ...prekeyRoutes,
-  'PUT /v1/mailboxes/:id/access': {
+  'PUT /v1/mailboxes/:id/access': route({
     summary: 'Set who may write to the mailbox',
     access: OWNER,
     path,
@@ -108,70 +149,21 @@ export const mailboxRoutes: Routes = {
       409: ['too-many-devices'],
       415: ['unsupported-media-type'],
     },
-    handler: setAccess,
-  },
-}
+    async handler(c) {
+      const { keys, strangers } = c.req.valid('json')
+      const device = await registerDevice(c)
+      if (device instanceof Response) {
+        return device
+      }
 
-async function openMailbox(c: EdgeContext): Promise<Response> {
-  const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
-  if (hello === undefined) {
-    return refuseUpgrade(c.req.raw, 'bad-request')
-  }
+      // The schema has checked that each key is base64url, so the filter only narrows the type.
+      const decodedKeys = keys.map((key) => fromBase64url(key)).filter((key) => key !== undefined)
+      const rules = { keys: decodedKeys, strangers }
+      await device.stub.setAccess(rules, await getPayer(c))
 
-  if (hello.version !== WIRE_VERSION) {
-    return refuseUpgrade(c.req.raw, 'version-mismatch')
-  }
-
-  const device = await registerDevice(c)
-  if (device instanceof Response) {
-    return device
-  }
-
-  // The announcements say which of the owner's devices were displaced while this one was offline.
-  const headers = {
-    [HELLO_HEADER]: toBase64url(encodeMail(hello)),
-    [ANNOUNCEMENTS_HEADER]: device.announcements.map(toBase64url).join(),
-  }
-
-  return device.stub.fetch(await socketRequest(c, headers))
-}
-
-async function listDevices(c: EdgeContext): Promise<Response> {
-  const listing = await getFirstMailbox(c, getOwner(c)).listing()
-  const { devices: allDevices, activeIds, removedAtMs, unreadable } = listing
-  const { mailboxTags, version } = await tagListing(hash, listing)
-
-  const hasRemovals = removedAtMs !== undefined
-  const lacksMail = activeIds.length === 0 && allDevices.some(({ isRemoved }) => !isRemoved)
-
-  const body: s.TypeOf<typeof DeviceList> = {
-    devices: activeIds,
-    mailboxTags,
-    version,
-    // This is the device in the first slot, even if it is inactive or has been removed.
-    first: allDevices[0]?.id ?? null,
-    unreadable,
-    // The flags are present only if they are true.
-    ...(hasRemovals && { hasRemovals }),
-    ...(lacksMail && { lacksMail }),
-  }
-
-  return c.json(body)
-}
-
-async function setAccess(c: EdgeContext): Promise<Response> {
-  const { keys, strangers } = getBody(c, AccessRulesBody)
-  const device = await registerDevice(c)
-  if (device instanceof Response) {
-    return device
-  }
-
-  // The schema has checked that each key is base64url, so the filter only narrows the type.
-  const decodedKeys = keys.map((key) => fromBase64url(key)).filter((key) => key !== undefined)
-  const rules = { keys: decodedKeys, strangers }
-  await device.stub.setAccess(rules, await getPayer(c))
-
-  return c.body(null, 204)
+      return c.body(null, 204)
+    },
+  }),
 }
 
 // ---- Web Push -----------------------------------------------------------------------------------
@@ -183,19 +175,29 @@ const SUBSCRIPTION_ROWS = 3
 
 const OWNER_ROUTE = { access: OWNER, path: { id: s.peerId }, query: mailboxQuery } as const
 
-const SubscriptionBody = s.object({ endpoint: s.text({ maxLength: ENDPOINT_LENGTH_MAX }) })
+const SubscriptionBody = s.strictObject({
+  endpoint: v.pipe(v.string(), v.maxLength(ENDPOINT_LENGTH_MAX)),
+})
 
 export const pushRoutes: Routes = {
-  'GET /v1/push': {
+  'GET /v1/push': route({
     summary: 'Get the public key with which this edge signs pushes',
     access: 'public',
     responses: {
-      200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })),
+      200: s.json("A browser's `applicationServerKey`", v.object({ key: s.base64url })),
     },
     errors: { 501: ['push-off'] },
-    handler: getPublicKey,
-  },
-  'PUT /v1/mailboxes/:id/push': {
+    async handler(c) {
+      const secret = readSecret(c)
+      if (secret === undefined) {
+        return refuseDisabled(c)
+      }
+
+      const vapid = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
+      return c.json({ key: vapid.publicKey })
+    },
+  }),
+  'PUT /v1/mailboxes/:id/push': route({
     ...OWNER_ROUTE,
     summary: 'Subscribe to an empty push when mail arrives while the owner is offline',
     body: s.json("The `endpoint` of the browser's `PushSubscription`", SubscriptionBody),
@@ -204,15 +206,33 @@ export const pushRoutes: Routes = {
       204: { description: 'The subscription has replaced any earlier one for this device' },
     },
     errors: { 404: ['no-such-mailbox'], 501: ['push-off'] },
-    handler: subscribe,
-  },
-  'DELETE /v1/mailboxes/:id/push': {
+    async handler(c) {
+      if (readSecret(c) === undefined) {
+        return refuseDisabled(c)
+      }
+
+      const { endpoint } = c.req.valid('json')
+      const url = URL.parse(endpoint)
+      if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username || url.password) {
+        const problem = `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`
+        return refuse(c, 400, 'malformed', problem)
+      }
+
+      if (!isPushService(url.origin, c.env)) {
+        const problem = `${url.origin} is not a known push service; use Chrome, Firefox, Safari or Edge`
+        return refuse(c, 400, 'malformed', problem)
+      }
+
+      return storeSubscription(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
+    },
+  }),
+  'DELETE /v1/mailboxes/:id/push': route({
     ...OWNER_ROUTE,
     summary: 'Unsubscribe from pushes',
     responses: { 204: { description: 'The device has no subscription' } },
     errors: { 404: ['no-such-mailbox'] },
     handler: (c) => storeSubscription(c, null),
-  },
+  }),
 }
 
 function readSecret(c: EdgeContext) {
@@ -224,38 +244,8 @@ function refuseDisabled(c: EdgeContext): Response {
   return refuse(c, 501, 'push-off', problem)
 }
 
-async function getPublicKey(c: EdgeContext): Promise<Response> {
-  const secret = readSecret(c)
-  if (secret === undefined) {
-    return refuseDisabled(c)
-  }
-
-  const vapid = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
-  return c.json({ key: vapid.publicKey })
-}
-
-async function subscribe(c: EdgeContext): Promise<Response> {
-  if (readSecret(c) === undefined) {
-    return refuseDisabled(c)
-  }
-
-  const { endpoint } = getBody(c, SubscriptionBody)
-  const url = URL.parse(endpoint)
-  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username || url.password) {
-    const problem = `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`
-    return refuse(c, 400, 'malformed', problem)
-  }
-
-  if (!isPushService(url.origin, c.env)) {
-    const problem = `${url.origin} is not a known push service; use Chrome, Firefox, Safari or Edge`
-    return refuse(c, 400, 'malformed', problem)
-  }
-
-  return storeSubscription(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
-}
-
 async function storeSubscription(
-  c: EdgeContext,
+  c: MailboxContext,
   subscription: Subscription | null,
 ): Promise<Response> {
   const mailbox = await findDeviceMailbox(c)

@@ -1,6 +1,7 @@
 // The routes with which an owner publishes its prekeys, and a sender draws a bundle. Each of the
 // owner's devices has its own prekeys, and the query names the device.
 
+import * as v from 'valibot'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/formats/encoding.ts'
@@ -25,6 +26,7 @@ import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { getPayer, paidWrite } from '../core/payments.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
+import { type RouteContext, route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import {
   findDeviceMailbox,
@@ -37,24 +39,33 @@ import {
   SENDER,
 } from './mailbox-objects.ts'
 
-const DrawnPrekeys = s.object(
-  {
-    bundle: s.nullable(s.base64url),
-    challenge: s.base64url,
-    difficulty: s.count,
-    proofOfWorkNeeded: s.described(
-      'Whether repeating the request with a proof of work may yield a one-time prekey',
-      s.flag,
-    ),
-  },
-  'DrawnPrekeys',
-)
+const DrawnPrekeys = s.titled('DrawnPrekeys', {
+  bundle: v.nullable(s.base64url),
+  challenge: s.base64url,
+  difficulty: s.count,
+  proofOfWorkNeeded: s.described(
+    'Whether repeating the request with a proof of work may yield a one-time prekey',
+    v.boolean(),
+  ),
+})
 
 const path = { id: s.peerId }
 const query = mailboxQuery
+const drawQuery = {
+  ...query,
+  challenge: s.described(
+    'Return only a new challenge, without using up a prekey',
+    v.optional(v.literal('only')),
+  ),
+  proofOfWork: s.described(
+    '`<challenge>.<proofOfWork>` in base64url. The proof is computed over empty content',
+    v.optional(v.pipe(v.string(), v.regex(/^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$/))),
+  ),
+}
+type DrawContext = RouteContext<{ path: typeof path; query: typeof drawQuery }>
 
 export const prekeyRoutes: Routes = {
-  'PUT /v1/mailboxes/:id/prekeys': {
+  'PUT /v1/mailboxes/:id/prekeys': route({
     summary: 'Publish prekeys',
     access: OWNER,
     path,
@@ -64,10 +75,9 @@ export const prekeyRoutes: Routes = {
     responses: {
       200: s.json(
         'The prekeys have been published',
-        s.object(
-          { oneTime: s.described('Total number of one-time prekeys left', s.count) },
-          'PublishedPrekeys',
-        ),
+        s.titled('PublishedPrekeys', {
+          oneTime: s.described('Total number of one-time prekeys left', s.count),
+        }),
       ),
     },
     errors: {
@@ -77,25 +87,30 @@ export const prekeyRoutes: Routes = {
       410: ['expired'],
       415: ['unsupported-media-type'],
     },
-    handler: publishPrekeys,
-  },
-  'GET /v1/mailboxes/:id/prekeys': {
+    async handler(c) {
+      const body = c.get('bodyBytes')
+      const context = await admissionContext(c.env)
+
+      const problem = await verifyPublication(context, body, parsePeerId(getOwner(c)), Date.now())
+      if (problem !== undefined) {
+        return refuseWith(c, PUBLICATION_ERRORS[problem])
+      }
+
+      const mailbox = await findDeviceMailbox(c)
+      if (mailbox === undefined) {
+        return refuseUnknownDevice(c)
+      }
+
+      return c.json({ oneTime: await mailbox.publish(body, await getPayer(c)) })
+    },
+  }),
+  'GET /v1/mailboxes/:id/prekeys': route({
     summary: 'Get prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
     // Sending a message starts with this request, so it has a higher priority than other reads.
     priority: 'normal',
     path,
-    query: {
-      ...query,
-      challenge: s.described(
-        'Return only a new challenge, without using up a prekey',
-        s.only('only'),
-      ),
-      proofOfWork: s.described(
-        '`<challenge>.<proofOfWork>` in base64url. The proof is computed over empty content',
-        s.text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
-      ),
-    },
+    query: drawQuery,
     responses: {
       200: s.json(
         'A prekey bundle and a challenge. Each one-time prekey is returned only once',
@@ -103,8 +118,36 @@ export const prekeyRoutes: Routes = {
       ),
     },
     errors: { 404: ['no-such-mailbox'] },
-    handler: drawPrekeys,
-  },
+    /** Answers with a prekey bundle, and with the challenge for a new sender's proof of work. */
+    async handler(c) {
+      const mailbox = await findDeviceMailbox(c)
+      if (mailbox === undefined) {
+        return refuseUnknownDevice(c)
+      }
+
+      // A proof of work is bound to the mailbox's id, which is its owner's peer id.
+      const { hash, ring } = await admissionContext(c.env)
+      const audience = await proofOfWorkAudience(c)
+      const proofContext = { hash, ring, audience, mailbox: parsePeerId(getOwner(c)) }
+
+      const wantsOnlyChallenge = c.req.valid('query').challenge === 'only'
+      const drawn = wantsOnlyChallenge
+        ? await drawNothing(mailbox)
+        : await drawAndCharge(c, mailbox, proofContext)
+
+      if (drawn === undefined) {
+        const problem = 'this mailbox does not exist; its owner must open it first'
+        return refuse(c, 404, 'no-such-mailbox', problem)
+      }
+
+      const { head, oneTime, proofOfWorkNeeded = false } = drawn
+      return c.json({
+        bundle: head === undefined ? null : toBase64url(joinBundle(head, oneTime)),
+        ...(await createSenderChallenge(c, proofContext)),
+        proofOfWorkNeeded,
+      })
+    },
+  }),
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyProblem, RequestRefusal>> = {
@@ -146,55 +189,6 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyProblem, RequestRefusal>> = {
   'not-a-key': { status: 400, code: 'malformed', message: 'a prekey is not a valid key' },
 }
 
-async function publishPrekeys(c: EdgeContext): Promise<Response> {
-  const body = c.get('bodyBytes')
-  const context = await admissionContext(c.env)
-
-  const problem = await verifyPublication(context, body, parsePeerId(getOwner(c)), Date.now())
-  if (problem !== undefined) {
-    return refuseWith(c, PUBLICATION_ERRORS[problem])
-  }
-
-  const mailbox = await findDeviceMailbox(c)
-  if (mailbox === undefined) {
-    return refuseUnknownDevice(c)
-  }
-
-  return c.json({ oneTime: await mailbox.publish(body, await getPayer(c)) })
-}
-
-/** Answers with a prekey bundle, and with the challenge for a new sender's proof of work. */
-async function drawPrekeys(c: EdgeContext): Promise<Response> {
-  const mailbox = await findDeviceMailbox(c)
-  if (mailbox === undefined) {
-    return refuseUnknownDevice(c)
-  }
-
-  // A proof of work is bound to the mailbox's id, which is its owner's peer id.
-  const { hash, ring } = await admissionContext(c.env)
-  const audience = await proofOfWorkAudience(c)
-  const proofContext = { hash, ring, audience, mailbox: parsePeerId(getOwner(c)) }
-
-  const wantsOnlyChallenge = c.req.query('challenge') === 'only'
-  const drawn = wantsOnlyChallenge
-    ? await drawNothing(mailbox)
-    : await drawAndCharge(c, mailbox, proofContext)
-
-  if (drawn === undefined) {
-    const problem = 'this mailbox does not exist; its owner must open it first'
-    return refuse(c, 404, 'no-such-mailbox', problem)
-  }
-
-  const { head, oneTime, proofOfWorkNeeded = false } = drawn
-  const body: s.TypeOf<typeof DrawnPrekeys> = {
-    bundle: head === undefined ? null : toBase64url(joinBundle(head, oneTime)),
-    ...(await createSenderChallenge(c, proofContext)),
-    proofOfWorkNeeded,
-  }
-
-  return c.json(body)
-}
-
 /** The challenge gets harder under load. */
 async function createSenderChallenge(c: EdgeContext, proofContext: ProofContext) {
   const { hash, ring, audience } = proofContext
@@ -215,7 +209,7 @@ async function drawNothing(mailbox: MailboxStub): Promise<PrekeyDrawResult | und
 }
 
 /** The sender's allowance is charged only if it gets a one-time prekey. */
-function drawAndCharge(c: EdgeContext, mailbox: MailboxStub, proofContext: ProofContext) {
+function drawAndCharge(c: DrawContext, mailbox: MailboxStub, proofContext: ProofContext) {
   const draw = async () => mailbox.draw(await readPrekeyDraw(c, proofContext))
   const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) => result?.oneTime !== undefined
 
@@ -226,7 +220,7 @@ function drawAndCharge(c: EdgeContext, mailbox: MailboxStub, proofContext: Proof
  * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
  * were none.
  */
-async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promise<PrekeyDraw> {
+async function readPrekeyDraw(c: DrawContext, proofContext: ProofContext): Promise<PrekeyDraw> {
   const userSource = await findUserSource(c)
   if (userSource !== undefined) {
     return { source: userSource, challenge: undefined, isLoggedIn: true }
@@ -238,7 +232,7 @@ async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promi
     await addressTag(c.req.raw, c.env),
   )
 
-  const parts = (c.req.query('proofOfWork') ?? '').split('.')
+  const parts = (c.req.valid('query').proofOfWork ?? '').split('.')
   const [challenge, proofOfWork] = parts.map((part) => fromBase64url(part))
   if (challenge === undefined || proofOfWork === undefined) {
     return { source, challenge: undefined }

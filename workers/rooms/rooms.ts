@@ -3,7 +3,7 @@
 
 import { concat } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
-import { PASSWORD_TAG_PATTERN, roomObjectName } from '../../protocol/core/base/names.ts'
+import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { encodeOrigin, GROUP_PREFIX, toGridCell } from '../../protocol/rooms/origin.ts'
 import {
@@ -13,6 +13,7 @@ import {
 } from '../../protocol/rooms/upgrade-headers.ts'
 import { keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, RoomStub, Routes } from '../core/feature.ts'
+import type { RouteContext } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
 import { getCfProperties, getRequestRegion } from '../routing/region.ts'
@@ -22,13 +23,8 @@ const UNKNOWN_PROVIDER = 0
 const path = {
   room: s.described('The name of the room, which can be any single line of text', s.roomName),
 }
-const query = {
-  network: s.networkName,
-  tag: s.described(
-    'Derived from the password, if the room has one',
-    s.text({ pattern: PASSWORD_TAG_PATTERN }),
-  ),
-}
+const query = { network: s.network, tag: s.passwordTag }
+type RoomContext = RouteContext<{ path: typeof path; query: typeof query }>
 
 export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   summary: 'Join a room over a WebSocket',
@@ -49,7 +45,7 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
  * members replace their encryption key at once. Nobody can trigger this for another member, because
  * the session id is derived from a secret that only the member knows.
  */
-function revokeMembership(c: EdgeContext): void {
+function revokeMembership(c: RoomContext): void {
   const { peer, session, membership } = c.get('join')
   // The position is 0 on a first join.
   const hasBeenInRoom = membership !== undefined && membership.positionMs > 0
@@ -58,8 +54,8 @@ function revokeMembership(c: EdgeContext): void {
   }
 }
 
-async function joinRoom(c: EdgeContext): Promise<Response> {
-  const room = c.req.param('room') ?? ''
+async function joinRoom(c: RoomContext): Promise<Response> {
+  const { room } = c.req.valid('param')
   const join = room.startsWith(GROUP_PREFIX) ? await withOrigin(c, c.get('join')) : c.get('join')
 
   const headers: Record<string, string> = {
@@ -105,8 +101,9 @@ async function hashProvider(c: EdgeContext, asn: number): Promise<number> {
  * Cloudflare reads the location hint only when it creates the object. Without a hint, the room is
  * created near its first member.
  */
-function getRoom(c: EdgeContext): RoomStub {
+function getRoom(c: RoomContext): RoomStub {
   const locationHint = c.get('settings').ROOM_REGION
-  const name = roomObjectName(c.get('network'), c.req.param('room') ?? '', c.req.query('tag'))
+  const { room } = c.req.valid('param')
+  const name = roomObjectName(c.get('network'), room, c.req.valid('query').tag)
   return c.env.ROOMS.getByName(name, locationHint === '' ? undefined : { locationHint })
 }

@@ -1,8 +1,8 @@
-// Builds the Worker from a list of features. `createEdge` lists the stages that a request passes
+// The hono app, built from a list of features. `createEdge` lists the stages that a request passes
 // through before its handler runs, and workers/README.md lists the errors of each stage.
 
 import { waitUntil } from 'cloudflare:workers'
-import { Hono, type MiddlewareHandler, type Next } from 'hono'
+import { type Context, Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
 import { TrieRouter } from 'hono/router/trie-router'
 import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts'
@@ -55,6 +55,71 @@ const DEFAULT_PRIORITIES: Readonly<Record<string, Priority>> = {
   DELETE: 'normal',
 }
 
+export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
+  // Durable Objects need to know whether the application has an `authorize` hook. When a deployment
+  // adds or removes it, they close the sockets that were admitted before.
+  if (authorize !== undefined) {
+    noteAuthorizeHook()
+  }
+
+  // By default hono first builds a RegExpRouter, and then discards it for this one because it
+  // cannot express our routes.
+  const app = new Hono<EdgeHonoEnv>({ router: new TrieRouter() })
+  const declared = features.flatMap((feature) => Object.entries<Route>(feature.routes ?? {}))
+  const routes: RouteTable = Object.fromEntries(declared)
+  const findMisconfiguration = createMisconfigurationFinder(features)
+
+  // The edge calls itself only on behalf of a client's request. That has already passed the flood
+  // check in `worker.fetch` below, so this goes straight to the app.
+  const fetchSelf: FetchSelf = async (request, env, context) => {
+    const response = await app.fetch(request, env, context)
+    notifyFeatures(features, { request, response, env, context })
+    return response
+  }
+
+  app.use(
+    assignRequestId,
+    // Fills in the values of `c.get()`.
+    setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }),
+    // Counts, traces and logs the request and its calls to objects.
+    meterRequests(features, isRehearsal),
+    // Adds the CORS and security headers to any response, including the refusals below.
+    responseHeaders,
+    // Checks the settings, the filters and rate limits of `REQUEST_CHECKS`, and the load.
+    screenRequests(findMisconfiguration),
+    // Records the outcome of an administrator's request.
+    completeAudit,
+  )
+
+  // Each handler runs behind the checks that its route declares: parameters, access, and body.
+  for (const [methodAndPath, route] of declared) {
+    const [method = '', path = ''] = methodAndPath.split(' ')
+    app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
+  }
+
+  refuseUnrouted(app, routes)
+  app.onError(errorResponse)
+
+  const worker = {
+    async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
+      // During a flood, `shedEarly` refuses requests before any of the stages above.
+      const response = (await shedEarly(request, env)) ?? (await app.fetch(request, env, context))
+      notifyFeatures(features, { request, response, env, context })
+      return response
+    },
+  }
+
+  serveLocally(worker)
+  warmUp(worker, features)
+  return worker
+}
+
+function notifyFeatures(features: readonly EdgeFeature[], exchange: Exchange): void {
+  for (const feature of features) {
+    feature.onResponse?.(exchange)
+  }
+}
+
 /** All routes of the edge, keyed by method and path. */
 type RouteTable = Readonly<Record<string, Route | undefined>>
 
@@ -75,77 +140,6 @@ interface EdgeSetup {
   readonly authorize: Authorize | undefined
   readonly findMisconfiguration: FindMisconfiguration
   readonly fetchSelf: FetchSelf
-}
-
-export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
-  // Durable Objects need to know whether the application has an `authorize` hook. When a deployment
-  // adds or removes it, they close the sockets that were admitted before.
-  if (authorize !== undefined) {
-    noteAuthorizeHook()
-  }
-
-  // By default hono first builds a RegExpRouter, and then discards it for this one because it
-  // cannot express our routes.
-  const app = new Hono<EdgeHonoEnv>({ router: new TrieRouter() })
-  const routes: RouteTable = Object.fromEntries(
-    features.flatMap((feature) => Object.entries(feature.routes ?? {})),
-  )
-  const findMisconfiguration = createMisconfigurationFinder(features)
-
-  // The edge calls itself only on behalf of a client's request. That has already passed the flood
-  // check in `worker.fetch` below, so this goes straight to the app.
-  const fetchSelf: FetchSelf = async (request, env, context) => {
-    const response = await app.fetch(request, env, context)
-    notifyFeatures(features, { request, response, env, context })
-    return response
-  }
-
-  app.use(
-    assignRequestId,
-    // Fills in the values of `c.get()`.
-    setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }),
-    // Counts, traces and logs the request and its calls to objects.
-    meterRequests(features, isRehearsal),
-    // Adds the CORS and security headers to any response, including the refusals below.
-    responseHeaders,
-    // Checks the settings, `REQUEST_CHECKS`, and the number of requests in flight.
-    screenRequests(findMisconfiguration),
-    // Records the outcome of an administrator's request.
-    completeAudit,
-  )
-
-  addRoutes(app, features)
-  refuseUnrouted(app, routes)
-  app.onError(errorResponse)
-
-  const worker = {
-    async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
-      // During a flood, `shedEarly` refuses requests before any of the stages above.
-      const response = (await shedEarly(request, env)) ?? (await app.fetch(request, env, context))
-      notifyFeatures(features, { request, response, env, context })
-      return response
-    },
-  }
-
-  serveLocally(worker)
-  warmUp(worker, features)
-  return worker
-}
-
-/** Registers each route's handler, behind the checks that the route itself declares. */
-function addRoutes(app: Hono<EdgeHonoEnv>, features: readonly EdgeFeature[]): void {
-  for (const feature of features) {
-    for (const [methodAndPath, route] of Object.entries<Route>(feature.routes ?? {})) {
-      const [method = '', path = ''] = methodAndPath.split(' ')
-      app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
-    }
-  }
-}
-
-function notifyFeatures(features: readonly EdgeFeature[], exchange: Exchange): void {
-  for (const feature of features) {
-    feature.onResponse?.(exchange)
-  }
 }
 
 function setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }: EdgeSetup) {
@@ -220,7 +214,7 @@ function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
  * Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so the id
  * of an upgrade request appears only in the log.
  */
-function assignRequestId(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
+function assignRequestId(c: Context<EdgeHonoEnv>, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) {
     return assignHttpRequestId(c, next)
   }

@@ -1,8 +1,9 @@
 // Counts and times every request, traces a share of them, logs those that fail, and serves this
 // isolate's metrics.
 
-import type { Next } from 'hono'
+import type { Context, Next } from 'hono'
 import { routePath } from 'hono/route'
+import * as v from 'valibot'
 import { PRIORITIES } from '../../protocol/core/base/containers/priority-queue.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
@@ -25,6 +26,7 @@ import {
   type TraceSettings,
 } from '../core/metrics/request-meter.ts'
 import { isUpgrade, Unavailable, wasRefused } from '../core/refusal.ts'
+import { route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import type { Settings } from '../core/settings.ts'
 import { shedder } from '../rate-limit/load-shedding.ts'
@@ -62,7 +64,7 @@ export const getFailedRoute = (request: Request) => failedRoutes.get(request)
 
 /** The last matching path is the route's own, because the middleware is registered first. */
 export function getRoutePattern(c: EdgeContext): string {
-  return routePath(c, -1)
+  return routePath(c as Context, -1)
 }
 
 /**
@@ -197,7 +199,7 @@ function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean 
 const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 export const metricsRoutes: Routes = {
-  'GET /metrics': {
+  'GET /metrics': route({
     summary: 'Get the metrics of this isolate in the Prometheus format',
     // Operators need metrics most when the edge is overloaded.
     priority: 'critical',
@@ -205,22 +207,21 @@ export const metricsRoutes: Routes = {
     query: {
       network: s.described(
         `Adds metrics of this network. Up to ${METRICS_NETWORKS_MAX} may be named`,
-        s.list(s.networkName, { maxItems: METRICS_NETWORKS_MAX }),
+        v.optional(v.pipe(v.array(s.networkName), v.maxLength(METRICS_NETWORKS_MAX))),
       ),
     },
     responses: {
       200: {
         description: 'Prometheus text format, version 0.0.4',
-        content: { 'text/plain': s.text() },
+        content: { 'text/plain': v.string() },
       },
     },
     errors: { 400: ['bad-name'] },
-    handler: serveMetrics,
-  },
+    handler: (c) => serveMetrics(c, [...new Set(c.req.valid('query').network)]),
+  }),
 }
 
-async function serveMetrics(c: EdgeContext): Promise<Response> {
-  const networks = [...new Set(c.req.queries('network') ?? [])]
+async function serveMetrics(c: EdgeContext, networks: readonly string[]): Promise<Response> {
   const nowMs = Date.now()
   const { name, startedAtMs } = ensureIsolateStarted()
   const page = new MetricsPage(labels({ isolate: name }))

@@ -1,5 +1,7 @@
 // Generates /openapi.json from the route declarations of all features.
 
+import { toJsonSchema } from '@valibot/to-json-schema'
+import * as v from 'valibot'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type { EdgeFeature, Route } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
@@ -64,18 +66,13 @@ const SECURITY = {
   },
 }
 
-const ErrorBody = s.object(
-  {
-    error: s.object({
-      code: s.text(),
-      message: s.described('An explanation for developers', s.text()),
-      retryAfterMs: s.optional(
-        s.described('The same request may succeed after this time', s.count),
-      ),
-    }),
-  },
-  'Error',
-)
+const ErrorBody = s.titled('Error', {
+  error: v.object({
+    code: v.string(),
+    message: s.described('An explanation for developers', v.string()),
+    retryAfterMs: s.described('The same request may succeed after this time', v.optional(s.count)),
+  }),
+})
 
 /**
  * Builds the document. Tests set `strict` to forbid undeclared fields. The published document
@@ -164,10 +161,9 @@ function describeOperation(methodAndPath: string, tag: string, route: Route): Js
 
   const { security, errors: accessErrors } = describeAccess(access)
   const parameters = [
-    ...Object.entries(pathParameters).map(([name, schema]) => ({
-      ...describeParameter(name, schema, 'path'),
-      required: true,
-    })),
+    ...Object.entries(pathParameters).map(([name, schema]) =>
+      describeParameter(name, schema, 'path'),
+    ),
     ...Object.entries(query).map(([name, schema]) => describeParameter(name, schema, 'query')),
     ...Object.entries(headers).map(([name, schema]) => describeParameter(name, schema, 'header')),
   ]
@@ -227,17 +223,33 @@ function operationId(methodAndPath: string): string {
   return method.toLowerCase() + capitalized.join('')
 }
 
-function describeParameter(
-  name: string,
-  { description, ...schema }: s.Schema,
-  location: string,
-): Json {
-  return { name, in: location, ...(description !== undefined && { description }), schema }
+/** Converts a schema to JSON Schema, in which an object has only the fields that it declares. */
+export function describeSchema(schema: v.GenericSchema): Json {
+  const { $schema: _, ...converted } = toJsonSchema(schema, {
+    target: 'draft-2020-12',
+    typeMode: 'output',
+    // JSON Schema cannot express transformations, or the flags of a pattern. A test checks that the
+    // result allows the same requests as the schema.
+    errorMode: 'ignore',
+    overrideSchema: ({ valibotSchema, jsonSchema }) =>
+      valibotSchema.type === 'object' ? { ...jsonSchema, additionalProperties: false } : undefined,
+  })
+
+  return converted
+}
+
+function describeParameter(name: string, declared: v.GenericSchema, location: string): Json {
+  const { description, ...schema } = describeSchema(declared)
+  const isOptional = v.safeParse(declared, undefined).success
+  return { name, in: location, description, schema, ...(!isOptional && { required: true }) }
 }
 
 function describeContent({ content = {} }: s.Body): Json {
   return Object.fromEntries(
-    Object.entries(content).map(([type, schema]) => [type, schema === undefined ? {} : { schema }]),
+    Object.entries(content).map(([type, schema]) => [
+      type,
+      { schema: schema && describeSchema(schema) },
+    ]),
   )
 }
 
@@ -260,11 +272,8 @@ function describeResponses(successes: Route['responses'], errors: readonly Error
 
 /** A route may use the same status for a body of its own, as /health does with status 503. */
 function errorBody(codes: readonly string[], ownBody: s.Body | undefined): s.Body {
-  const withTheseCodes = {
-    type: 'object',
-    properties: { error: { type: 'object', properties: { code: { enum: codes } } } },
-  }
-  const schema: s.Schema = { allOf: [ErrorBody, withTheseCodes] }
+  const withTheseCodes = v.looseObject({ error: v.looseObject({ code: v.picklist(codes) }) })
+  const schema = v.intersect([ErrorBody, withTheseCodes])
   const description = codes.map((code) => `\`${code}\``).join(', ')
 
   const ownSchema = ownBody?.content?.[s.JSON_TYPE]
@@ -272,7 +281,7 @@ function errorBody(codes: readonly string[], ownBody: s.Body | undefined): s.Bod
     return s.json(description, schema)
   }
 
-  return s.json(`${ownBody.description}. Or ${description}`, { anyOf: [ownSchema, schema] })
+  return s.json(`${ownBody.description}. Or ${description}`, v.union([ownSchema, schema]))
 }
 
 function describeResponse(body: s.Body): Json {

@@ -7,6 +7,7 @@
 // reach any isolate, so they pass through the tunnel's inbox, a Durable Object that forwards them
 // to the request that holds the stream. They carry the tunnel's key.
 
+import * as v from 'valibot'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
@@ -15,6 +16,7 @@ import { GOODBYE, TUNNEL_POST_LENGTH_MAX } from '../../protocol/core/edge/tunnel
 import { keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse, wasRefused } from '../core/refusal.ts'
+import { type RouteContext, route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import {
   type InboxMessage,
@@ -23,7 +25,6 @@ import {
   type TunnelHost,
   type Upgrade,
 } from './tunnel.ts'
-import { getBody } from './validation.ts'
 
 /**
  * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers,
@@ -38,24 +39,26 @@ const STREAM_HEADERS = {
   'X-Accel-Buffering': 'no',
 }
 
-const TunnelledSocket = s.object({
+const TunnelledSocket = s.strictObject({
   path: s.described(
     'The path and query of the socket, such as `v1/rooms/lobby?network=default`',
-    s.text(),
+    v.string(),
   ),
-  subprotocols: s.list(s.text({ pattern: '^[!-~]+$' })),
+  subprotocols: v.array(v.pipe(v.string(), v.regex(/^[!-~]+$/))),
 })
+type TunnelledSocket = v.InferOutput<typeof TunnelledSocket>
 
-const query = { network: s.networkName }
+const query = { network: s.network }
 const keyHeader = {
   Authorization: s.described(
     '`Bearer`, followed by the key from the first event, a dot and the number of the socket, or `goodbye` to close them all',
-    s.text(),
+    v.optional(v.string()),
   ),
 }
+type KeyContext = RouteContext<{ headers: typeof keyHeader }>
 
 export const tunnelRoutes: Routes = {
-  'POST /v1/tunnels': {
+  'POST /v1/tunnels': route({
     summary: 'Open a tunnel and its first socket, where WebSockets are blocked',
     access: 'public',
     description: 'See protocol/core/edge/tunnel/events.ts for the events.',
@@ -69,9 +72,28 @@ export const tunnelRoutes: Routes = {
         EVENT_STREAM,
       ),
     },
-    handler: openTunnel,
-  },
-  'POST /v1/tunnels/sockets': {
+    async handler(c) {
+      const upgrade = buildUpgrade(c, c.req.valid('json'))
+      if (upgrade === undefined) {
+        return refuseMalformed(c)
+      }
+
+      // A socket route always answers with a WebSocket, even to refuse it. So a response without
+      // one means that the path is not that of a socket.
+      const response = await fetchUpgrade(c, upgrade)
+      if (!response.webSocket) {
+        return refuseMalformed(c)
+      }
+
+      if (wasRefused(response)) {
+        return c.body(streamRefusal(response.webSocket), 200, STREAM_HEADERS)
+      }
+
+      const tunnel = new Tunnel(response.webSocket, await createHost(c))
+      return c.body(tunnel.events, 200, STREAM_HEADERS)
+    },
+  }),
+  'POST /v1/tunnels/sockets': route({
     summary: 'Open another socket in a tunnel',
     access: 'public',
     priority: 'high',
@@ -82,9 +104,29 @@ export const tunnelRoutes: Routes = {
     bytesMax: OPEN_BYTES_MAX,
     responses: { 204: { description: 'The stream of the tunnel will report the outcome' } },
     errors: { 410: ['tunnel-closed'] },
-    handler: addSocket,
-  },
-  'POST /v1/tunnels/events': {
+    /**
+     * Asks an open tunnel to open another socket. We pass along this request's headers for the
+     * access check, because the cookies of the request that opened the tunnel may be outdated by
+     * now.
+     */
+    async handler(c) {
+      const upgrade = buildUpgrade(c, c.req.valid('json'))
+      if (upgrade === undefined) {
+        return refuseMalformed(c)
+      }
+
+      const { inboxId, target } = parseAuthorization(c)
+      if (target === GOODBYE) {
+        return refuse(c, 400, 'malformed', 'the Authorization header must end with a socket number')
+      }
+
+      // This header holds the tunnel's key, which the socket's route must not take for a
+      // credential.
+      const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
+      return forward(c, inboxId, { kind: 'open', socket: target, upgrade: { ...upgrade, headers } })
+    },
+  }),
+  'POST /v1/tunnels/events': route({
     summary: 'Send events into a tunnel',
     access: 'public',
     query,
@@ -94,49 +136,16 @@ export const tunnelRoutes: Routes = {
     bytesMax: TUNNEL_POST_LENGTH_MAX,
     responses: { 204: { description: 'The events were passed to the tunnel' } },
     errors: { 410: ['tunnel-closed'] },
-    handler: postEvents,
-  },
-}
+    handler(c) {
+      const { inboxId, target } = parseAuthorization(c)
+      if (target === GOODBYE) {
+        return forward(c, inboxId, { kind: 'goodbye' })
+      }
 
-async function openTunnel(c: EdgeContext): Promise<Response> {
-  const upgrade = buildUpgrade(c)
-  if (upgrade === undefined) {
-    return refuseMalformed(c)
-  }
-
-  // A socket route always answers with a WebSocket, even to refuse it. So a response without one
-  // means that the path is not that of a socket.
-  const response = await fetchUpgrade(c, upgrade)
-  if (!response.webSocket) {
-    return refuseMalformed(c)
-  }
-
-  if (wasRefused(response)) {
-    return c.body(streamRefusal(response.webSocket), 200, STREAM_HEADERS)
-  }
-
-  const tunnel = new Tunnel(response.webSocket, await createHost(c))
-  return c.body(tunnel.events, 200, STREAM_HEADERS)
-}
-
-/**
- * Asks an open tunnel to open another socket. We pass along this request's headers for the access
- * check, because the cookies of the request that opened the tunnel may be outdated by now.
- */
-async function addSocket(c: EdgeContext): Promise<Response> {
-  const upgrade = buildUpgrade(c)
-  if (upgrade === undefined) {
-    return refuseMalformed(c)
-  }
-
-  const { inboxId, target } = parseAuthorization(c)
-  if (target === GOODBYE) {
-    return refuse(c, 400, 'malformed', 'the Authorization header must end with a socket number')
-  }
-
-  // This header holds the tunnel's key, which the socket's route must not take for a credential.
-  const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
-  return forward(c, inboxId, { kind: 'open', socket: target, upgrade: { ...upgrade, headers } })
+      const text = new TextDecoder().decode(c.get('bodyBytes'))
+      return forward(c, inboxId, { kind: 'events', socket: target, text })
+    },
+  }),
 }
 
 const refuseMalformed = (c: EdgeContext) =>
@@ -158,9 +167,11 @@ async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<
  * Returns the request that the client's WebSocket would have made, or undefined if the path is not
  * below /v1/.
  */
-function buildUpgrade(c: EdgeContext): Upgrade | undefined {
+function buildUpgrade(
+  c: EdgeContext,
+  { path, subprotocols }: TunnelledSocket,
+): Upgrade | undefined {
   const { raw } = c.req
-  const { path, subprotocols } = getBody(c, TunnelledSocket)
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
   if (!url.pathname.startsWith('/v1/')) {
     return undefined
@@ -194,18 +205,8 @@ async function createHost(c: EdgeContext): Promise<TunnelHost> {
 const refuseClosed = (c: EdgeContext) =>
   refuse(c, 410, 'tunnel-closed', 'no open tunnel has this key; open a new one')
 
-async function checkKey(c: EdgeContext): Promise<Response | undefined> {
+async function checkKey(c: KeyContext): Promise<Response | undefined> {
   return (await hasGenuineKey(c)) ? undefined : refuseClosed(c)
-}
-
-function postEvents(c: EdgeContext): Promise<Response> {
-  const { inboxId, target } = parseAuthorization(c)
-  if (target === GOODBYE) {
-    return forward(c, inboxId, { kind: 'goodbye' })
-  }
-
-  const text = new TextDecoder().decode(c.get('bodyBytes'))
-  return forward(c, inboxId, { kind: 'events', socket: target, text })
 }
 
 async function forward(c: EdgeContext, inboxId: string, message: InboxMessage): Promise<Response> {
@@ -229,14 +230,14 @@ interface Authorization {
 }
 
 /** A malformed header yields an empty key, which is never genuine. */
-function parseAuthorization(c: EdgeContext): Authorization {
-  const header = c.req.header('Authorization') ?? ''
+function parseAuthorization(c: KeyContext): Authorization {
+  const header = c.req.valid('header').Authorization ?? ''
   const [, key = '', inboxId = '', target] = AUTHORIZATION.exec(header) ?? []
 
   return { key, inboxId, target: target === GOODBYE ? GOODBYE : Number(target) }
 }
 
-async function hasGenuineKey(c: EdgeContext): Promise<boolean> {
+async function hasGenuineKey(c: KeyContext): Promise<boolean> {
   const { key, inboxId } = parseAuthorization(c)
   const expected = await signTunnelKey(c, inboxId)
 

@@ -5,11 +5,12 @@
 // address a different object from the one that the caller's token was checked for, so validation is
 // part of access control.
 
+import * as v from 'valibot'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from '../core/feature.ts'
 import { isUpgrade, refuse } from '../core/refusal.ts'
-import { JSON_TYPE, networkName, OCTETS, type Schema } from '../core/schema.ts'
+import { JSON_TYPE, OCTETS } from '../core/schema.ts'
 import { readBody } from '../rate-limit/read-body.ts'
 import { checkAccess } from './route-access.ts'
 
@@ -39,7 +40,7 @@ export async function checkRoute(c: EdgeContext, route: Route): Promise<Response
 
 /** The network comes from the standard `network` parameter, or else from the route's own rule. */
 function requestedNetwork(c: EdgeContext, route: Route): string | undefined {
-  if (route.query?.network === networkName) {
+  if (route.query?.network !== undefined && typeOf(route.query.network) === 'string') {
     return c.req.query('network') ?? DEFAULT_NETWORK
   }
 
@@ -48,59 +49,64 @@ function requestedNetwork(c: EdgeContext, route: Route): string | undefined {
 
 // ---- parameters and bodies ----------------------------------------------------------------------
 
-/** Refuses a request whose path, query or headers do not match the route's schemas. */
+/** Refuses invalid parameters in the path, query or headers, or else fills in `c.req.valid()`. */
 function checkParameters(c: EdgeContext, route: Route): Response | undefined {
-  const { path = {}, query = {}, headers = {} } = route
-  for (const [name, schema] of Object.entries(path)) {
-    const problem = findParameterProblem(schema, [c.req.param(name) ?? ''], name)
-    if (problem !== undefined) {
-      return refuse(c, 400, 'bad-name', problem)
-    }
-  }
+  const targets = [
+    ['param', route.path],
+    ['query', route.query],
+    ['header', route.headers],
+  ] as const
 
-  for (const [name, schema] of Object.entries(query)) {
-    const problem = findParameterProblem(schema, c.req.queries(name) ?? [], name)
-    if (problem !== undefined) {
+  for (const [target, schemas = {}] of targets) {
+    const values: Record<string, unknown> = {}
+
+    for (const [name, schema] of Object.entries<v.GenericSchema>(schemas)) {
       // The network is a name, like the parameters in the path, so it gets the same code.
-      const code = name === 'network' ? 'bad-name' : 'malformed'
-      return refuse(c, 400, code, problem)
-    }
-  }
+      const code = target === 'param' || name === 'network' ? 'bad-name' : 'malformed'
+      const texts = readParameter(c, target, name)
 
-  for (const [name, schema] of Object.entries(headers)) {
-    const value = c.req.header(name)
-    const problem = findParameterProblem(schema, value === undefined ? [] : [value], name)
-    if (problem !== undefined) {
-      return refuse(c, 400, 'malformed', problem)
+      // Reject repeated parameters, because parsers disagree about which value to use.
+      if (texts.length > 1 && typeOf(schema) !== 'array') {
+        return refuse(c, 400, code, `${name} must be given only once`)
+      }
+
+      const result = v.safeParse(schema, toInput(schema, texts), PARSING)
+      if (!result.success) {
+        return refuse(c, 400, code, describeIssue(name, result.issues[0]))
+      }
+
+      values[name] = result.output
     }
+
+    c.req.addValidatedData(target, values)
   }
 
   return undefined
 }
 
-/** `values` has one text for each time that the parameter occurs. A missing parameter is valid. */
-function findParameterProblem(
-  schema: Schema,
-  values: readonly string[],
-  name: string,
-): string | undefined {
-  const [value] = values
-  if (value === undefined) {
-    return undefined
+/** Returns one text for each time that the parameter occurs. */
+function readParameter({ req }: EdgeContext, target: string, name: string): string[] {
+  if (target === 'query') {
+    return req.queries(name) ?? []
   }
 
-  if (schema.type === 'array') {
-    return findProblem(schema, values, name)
-  }
-
-  // Reject repeated parameters, because parsers disagree about which value to use.
-  if (values.length > 1) {
-    return `${name} must be given only once`
-  }
-
-  const isInteger = schema.type === 'integer' && /^\d+$/.test(value)
-  return findProblem(schema, isInteger ? Number(value) : value, name)
+  const text = target === 'param' ? req.param(name) : req.header(name)
+  return text === undefined ? [] : [text]
 }
+
+/** Only digits make a number, so that `1e3`, `0x10` and an empty text are refused. */
+function toInput(schema: v.GenericSchema, texts: readonly string[]): unknown {
+  const [text] = texts
+  if (text !== undefined && typeOf(schema) === 'array') {
+    return texts
+  }
+
+  return typeOf(schema) === 'number' && /^\d+$/.test(text ?? '') ? Number(text) : text
+}
+
+/** Looks through `v.optional()`. */
+const typeOf = (schema: v.GenericSchema & { wrapped?: v.GenericSchema }) =>
+  (schema.wrapped ?? schema).type
 
 /**
  * Returns the media type of the request's body. A request without a Content-Type counts as binary,
@@ -111,7 +117,7 @@ export const getMediaType = (c: EdgeContext) =>
 
 /**
  * Reads the body of a route that declares one, and refuses the request if the body's type, size or
- * JSON schema does not match. Handlers read a valid body with `c.get('bodyBytes')` or `getBody`.
+ * JSON schema does not match.
  */
 async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
@@ -148,170 +154,49 @@ async function checkBody(c: EdgeContext, route: Route): Promise<Response | undef
     return refuse(c, 400, 'malformed', 'the body must be JSON')
   }
 
-  const problem = findProblem(schema, value, 'body')
-  if (problem !== undefined) {
-    return refuse(c, 400, 'malformed', problem)
+  const result = v.safeParse(schema, value, PARSING)
+  if (!result.success) {
+    return refuse(c, 400, 'malformed', describeIssue('body', result.issues[0]))
   }
 
-  c.set('checkedBody', { schema, value })
+  c.req.addValidatedData('json', result.output as object)
   return undefined
 }
 
-/** Returns the request's JSON body. Throws unless it has been checked against this very schema. */
-export function getBody<Value>(c: EdgeContext, schema: Schema<Value>): Value {
-  const body = c.get('checkedBody')
-  if (body?.schema !== schema) {
-    throw new TypeError('the route does not declare a JSON body with this schema')
-  }
+// ---- messages -----------------------------------------------------------------------------------
 
-  return body.value as Value
+const PARSING = { abortEarly: true, message: describeRule }
+
+/** Returns a message such as "body.keys[2] must be a string". */
+function describeIssue(name: string, issue: v.GenericIssue): string {
+  // A missing or unknown field is a problem of the object around it.
+  const steps = issue.path?.filter(({ origin }) => origin === 'value') ?? []
+  const path = steps.map(({ key }) => (typeof key === 'number' ? `[${key}]` : `.${key}`))
+
+  return `${name}${path.join('')} ${issue.message}`
 }
 
-// ---- JSON Schema --------------------------------------------------------------------------------
+/** Valibot's own messages quote the value, which may be long or secret. */
+function describeRule({ type, expected, requirement, input, issues }: v.GenericIssue): string {
+  const unit = Array.isArray(input) ? 'items' : 'characters'
 
-/**
- * The JSON Schema keywords that request schemas may use. A test fails if a route uses any other
- * keyword.
- */
-interface Keywords {
-  readonly type?: string
-  readonly const?: unknown
-  readonly enum?: readonly unknown[]
-  readonly anyOf?: readonly Schema[]
-  readonly minimum?: number
-  readonly maximum?: number
-  readonly pattern?: string
-  readonly maxLength?: number
-  readonly items?: Schema
-  readonly minItems?: number
-  readonly maxItems?: number
-  readonly properties?: Readonly<Record<string, Schema>>
-  readonly required?: readonly string[]
-  readonly additionalProperties?: Schema | false
-  /**
-   * Describes a valid value in error messages. If it is absent, the error quotes the pattern
-   * instead.
-   */
-  readonly $comment?: string
-}
-
-/**
- * Describes the first part of `value` that does not match the schema, or returns undefined if it is
- * valid.
- */
-function findProblem(schema: Schema, value: unknown, name: string): string | undefined {
-  const keywords = schema as Keywords
-
-  const allowedValues = 'const' in keywords ? [keywords.const] : keywords.enum
-  if (allowedValues !== undefined) {
-    return allowedValues.includes(value)
-      ? undefined
-      : `${name} must be ${allowedValues.join(' or ')}`
-  }
-
-  if (keywords.anyOf !== undefined) {
-    const problems = keywords.anyOf.map((option) => findProblem(option, value, name))
-    return problems.includes(undefined) ? undefined : problems[0]
-  }
-
-  switch (keywords.type) {
-    case 'null':
-      return value === null ? undefined : `${name} must be null`
-
-    case 'boolean':
-      return typeof value === 'boolean' ? undefined : `${name} must be true or false`
-
-    case 'integer':
-    case 'number':
-      return findNumberProblem(keywords, value, name)
-
+  switch (type) {
     case 'string':
-      return findStringProblem(keywords, value, name)
-
+    case 'number':
+      return `must be a ${type}`
+    case 'boolean':
+      return 'must be true or false'
     case 'array':
-      return findListProblem(keywords, value, name)
-
+      return 'must be a list'
+    case 'regex':
+      return `must be a string that matches ${expected}`
+    case 'min_length':
+      return `must have at least ${requirement} ${unit}`
+    case 'max_length':
+      return `must have at most ${requirement} ${unit}`
+    case 'union':
+      return (issues ?? []).map((issue) => describeIssue('', issue).trim()).join(', or ')
     default:
-      return findObjectProblem(keywords, value, name)
+      return `must be ${expected ?? `a valid ${type}`}`
   }
-}
-
-function findNumberProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
-  const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = keywords
-
-  const hasRightType = typeof value === 'number' && (type === 'number' || Number.isInteger(value))
-  if (hasRightType && value >= minimum && value <= maximum) {
-    return undefined
-  }
-
-  const expected = type === 'number' ? 'a number' : 'a whole number'
-  return `${name} must be ${expected} from ${minimum} to ${maximum}`
-}
-
-function findStringProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
-  const { pattern, maxLength = Number.POSITIVE_INFINITY, $comment } = keywords
-  if (typeof value !== 'string') {
-    return `${name} must be a string`
-  }
-
-  if (value.length > maxLength) {
-    return `${name} must have at most ${maxLength} characters`
-  }
-
-  if (pattern === undefined || new RegExp(pattern, 'u').test(value)) {
-    return undefined
-  }
-
-  const expected = $comment ?? `a string that matches ${pattern}`
-  return `${name} must be ${expected}`
-}
-
-function findListProblem(keywords: Keywords, values: unknown, name: string): string | undefined {
-  if (!Array.isArray(values)) {
-    return `${name} must be a list`
-  }
-
-  const { items, minItems = 0, maxItems = Number.POSITIVE_INFINITY } = keywords
-  if (values.length < minItems) {
-    return `${name} must have at least ${minItems} items`
-  }
-
-  if (values.length > maxItems) {
-    return `${name} must have at most ${maxItems} items`
-  }
-
-  for (const [index, item] of values.entries()) {
-    const problem = items && findProblem(items, item, `${name}[${index}]`)
-    if (problem !== undefined) {
-      return problem
-    }
-  }
-
-  return undefined
-}
-
-function findObjectProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    return `${name} must be an object`
-  }
-
-  const { properties = {}, required = [], additionalProperties } = keywords
-  const missing = required.find((field) => !Object.hasOwn(value, field))
-  if (missing !== undefined) {
-    return `${name} must have the field ${missing}`
-  }
-
-  for (const [field, fieldValue] of Object.entries(value)) {
-    const schema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
-    if (schema === false) {
-      return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
-    }
-
-    const problem = schema && findProblem(schema, fieldValue, `${name}.${field}`)
-    if (problem !== undefined) {
-      return problem
-    }
-  }
-
-  return undefined
 }

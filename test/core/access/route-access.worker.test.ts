@@ -94,6 +94,7 @@ async function call(
       c.set(name as keyof Variables, value as never)
     }
 
+    c.req.addValidatedData('query', c.req.query())
     return (await checkAccess(c, full)) ?? full.handler(c)
   })
 

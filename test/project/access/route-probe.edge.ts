@@ -36,7 +36,8 @@ export function probeEdge(
   vars: object,
   options: { changes?: Partial<Route>; authorize?: Authorize } = {},
 ) {
-  const handler = (c: EdgeContext) => c.json({ code: 'reached', denied: c.get('lease')?.denied })
+  const handler = (c: EdgeContext) =>
+    Response.json({ code: 'reached', denied: c.get('lease')?.denied })
 
   // A tunnel's key is not part of the access policy. test/core/routes/tunnel.edge.test.ts covers
   // it.

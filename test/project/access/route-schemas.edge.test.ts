@@ -1,12 +1,20 @@
 // Tries a range of values for every parameter and JSON field of every route. The edge must accept
-// exactly the values that an independent JSON Schema validator accepts.
+// exactly the values that an independent JSON Schema validator accepts for /openapi.json.
 
 import { Validator } from '@cfworker/json-schema'
+import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { isRoomName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { JSON_TYPE, roomName, type Schema } from '../../../workers/core/schema.ts'
+import { JSON_TYPE, roomName, type Schemas } from '../../../workers/core/schema.ts'
+import { describeSchema } from '../../../workers/routing/openapi.ts'
 import { type Parts, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
+
+type Schema = ReturnType<typeof describeSchema>
+const describeAll = (schemas: Schemas = {}) =>
+  Object.fromEntries(
+    Object.entries(schemas).map(([name, schema]) => [name, describeSchema(schema)]),
+  )
 
 const probe = probeEdge({}, { changes: { access: 'public' } })
 const isValid = (schema: Schema, value: unknown) =>
@@ -85,6 +93,11 @@ const examplesOf = (fields: Fields = {}) =>
   Object.fromEntries(Object.entries(fields).map(([name, schema]) => [name, exampleOf(schema)]))
 const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value))
 
+function requiredExamples(schemas: Schemas = {}) {
+  const required = Object.entries(schemas).filter(([, schema]) => !v.is(schema, undefined))
+  return examplesOf(describeAll(Object.fromEntries(required))) as Record<string, string>
+}
+
 /**
  * Returns requests that each differ from a valid one in a single value, together with whether the
  * schema allows that value.
@@ -93,12 +106,18 @@ function* variantsOf(
   at: string,
 ): Generator<readonly [what: string, parts: Parts, isAllowed: boolean]> {
   const route = ROUTES[at] as (typeof ROUTES)[string]
-  const bodySchema = route.body?.content?.[JSON_TYPE]
-  const path = examplesOf(route.path) as Record<string, string>
-  const valid = { path, body: bodySchema && JSON.stringify(exampleOf(bodySchema)) }
+  const declaredBody = route.body?.content?.[JSON_TYPE]
+  const bodySchema = declaredBody && describeSchema(declaredBody)
+  const path = examplesOf(describeAll(route.path)) as Record<string, string>
+  const required = {
+    path,
+    query: requiredExamples(route.query),
+    headers: requiredExamples(route.headers),
+  }
+  const valid = { ...required, body: bodySchema && JSON.stringify(exampleOf(bodySchema)) }
 
   for (const location of ['path', 'query', 'headers'] as const) {
-    for (const [name, whole] of Object.entries(route[location] ?? {})) {
+    for (const [name, whole] of Object.entries(describeAll(route[location]))) {
       const schema = whole.type === 'array' ? (whole.items as Schema) : whole
       for (const value of valuesFor(schema).map(String)) {
         // An empty segment would change the path, and some characters are not allowed in headers.
@@ -109,11 +128,11 @@ function* variantsOf(
         }
 
         const typed = schema.type === 'integer' && value !== 'x' ? Number(value) : value
-        const parts = { ...valid, [location]: { ...(location === 'path' && path), [name]: value } }
+        const parts = { ...valid, [location]: { ...required[location], [name]: value } }
         yield [`${name}=${value.slice(0, 60)}`, parts, isValid(schema, typed)]
       }
 
-      const twice = Array(2).fill([name, exampleOf(schema)])
+      const twice = [...Object.entries(required.query), ...Array(2).fill([name, exampleOf(schema)])]
       if (location === 'query') {
         yield [`${name} twice`, { ...valid, query: twice }, whole.type === 'array']
       }
@@ -124,11 +143,11 @@ function* variantsOf(
     return
   }
 
-  yield ['no JSON', { path, body: '{' }, false]
+  yield ['no JSON', { ...required, body: '{' }, false]
 
   for (const body of valuesFor(bodySchema).map((value) => JSON.stringify(value))) {
     if (body.length <= (route.bytesMax ?? Number.POSITIVE_INFINITY)) {
-      yield [body.slice(0, 200), { path, body }, isValid(bodySchema, JSON.parse(body))]
+      yield [body.slice(0, 200), { ...required, body }, isValid(bodySchema, JSON.parse(body))]
     }
   }
 }
@@ -164,50 +183,18 @@ it('every route has a schema for each path parameter', () => {
   }
 })
 
-it('request schemas use no keyword that the edge would ignore', () => {
-  const checked = [
-    'type',
-    'const',
-    'enum',
-    'anyOf',
-    'minimum',
-    'maximum',
-    'pattern',
-    'maxLength',
-    'items',
-  ]
-
-  const known = [
-    ...checked,
-    'minItems',
-    'maxItems',
-    'properties',
-    'required',
-    'additionalProperties',
-  ]
-
-  const keywordsOf = (schema: Schema): string[] => {
-    const inner = [
-      schema.items ?? [],
-      schema.anyOf ?? [],
-      Object.values(schema.properties ?? {}),
-    ].flat()
-
-    return [...Object.keys(schema), ...(inner as Schema[]).flatMap(keywordsOf)]
-  }
-
-  const used = Object.values(ROUTES)
-    .flatMap(({ path, query, headers, body }) => [path, query, headers, body?.content])
-    .flatMap((schemas) =>
-      Object.values(schemas ?? {}).flatMap((schema) => keywordsOf(schema ?? {})),
-    )
-
-  const annotations = ['title', 'description', 'default', '$comment']
-  expect(used.filter((keyword) => ![...known, ...annotations].includes(keyword))).toEqual([])
+it.each([
+  [{ userId: 'ada' }, 'body must have the field "nowMs"'],
+  [{ userId: 'ada', nowMs: 1, more: 1 }, 'body may only have the fields userId, nowMs, keep'],
+  [{ userId: 'ada', nowMs: 1, keep: [] }, 'body.keep must be an object'],
+  [{ userId: 'ada', nowMs: 1, keep: { rooms: [7] } }, 'body.keep.rooms[0] must be a string'],
+])('says what is wrong with the body %j', async (body, message) => {
+  const request = requestOf('POST /v1/server/revoke', { path: {}, body: JSON.stringify(body) })
+  expect(await probe(request)).toEqual({ code: 'malformed', message })
 })
 
 it('the schema for room names accepts the same names as the client', () => {
   for (const name of [...TEXTS, '.', '..', '...', '\u{1F600}', '\ud800', 'a\u0085', 'a\u2028']) {
-    expect([name, isValid(roomName, name)]).toEqual([name, isRoomName(name)])
+    expect([name, v.is(roomName, name)]).toEqual([name, isRoomName(name)])
   }
 })

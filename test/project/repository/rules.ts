@@ -59,7 +59,15 @@ const REACH: Readonly<Record<string, Reach>> = {
   // names.
   workers: {
     areas: ['protocol'],
-    packages: [...RUNTIME_MODULES, 'hono', 'jose', 'multiformats', 'ipns'],
+    packages: [
+      ...RUNTIME_MODULES,
+      'hono',
+      'valibot',
+      '@valibot/to-json-schema',
+      'jose',
+      'multiformats',
+      'ipns',
+    ],
   },
   // The client uses IPFS libraries for content addresses and file tree formats.
   client: { areas: ['protocol'], packages: ['multiformats', '@ipld/dag-pb', 'ipfs-unixfs'] },

@@ -2,8 +2,9 @@
 // log. We do not block IP addresses after failed attempts, because a random token cannot be guessed
 // and the administrator might share an address with the attacker.
 
-import type { Next } from 'hono'
+import type { Context, Next } from 'hono'
 import { routePath } from 'hono/route'
+import * as v from 'valibot'
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
@@ -21,6 +22,7 @@ import { findUnlistedNetwork } from '../enabled.ts'
 import type { EdgeContext, Route } from '../feature.ts'
 import { logFailure } from '../metrics/log.ts'
 import { refuse } from '../refusal.ts'
+import { route } from '../route.ts'
 import * as s from '../schema.ts'
 import { BEARER, readBearer } from './credentials.ts'
 import { isPublicPageAtLocalEdge } from './own-origin.ts'
@@ -131,7 +133,7 @@ function describeRequest(c: EdgeContext): RequestEntry {
   const details = toAuditDetails(c, { ...c.req.param(), ...Object.fromEntries(query) })
 
   return {
-    action: `${c.req.method} ${routePath(c)}`,
+    action: `${c.req.method} ${routePath(c as Context)}`,
     details,
     address: getAddressOrPrefix(c.req.raw) ?? null,
   }
@@ -185,31 +187,34 @@ function toAuditDetails(c: EdgeContext, values: object): AuditDetails {
   return Object.fromEntries(Object.entries(values).map(([name, value]) => [name, redact(value)]))
 }
 
-const AuditEntry = s.object({
+const AuditEntry = v.object({
   atMs: s.ms,
-  action: s.described('The method and route', s.text()),
-  details: { type: 'object', additionalProperties: s.text() },
-  address: s.nullable(s.text()),
-  status: s.nullable(
-    s.described('The HTTP status of a write request, or null for a read', s.count),
+  action: s.described('The method and route', v.string()),
+  details: v.record(v.string(), v.string()),
+  address: v.nullable(v.string()),
+  status: s.described(
+    'The HTTP status of a write request, or null for a read',
+    v.nullable(s.count),
   ),
 })
 
-export const auditRoute: Route = {
+export const auditRoute: Route = route({
   summary: 'List the uses of the admin token',
   access: 'admin',
   priority: 'critical',
-  query: { before: s.described('`atMs` of the last entry of the previous page', s.count) },
+  query: {
+    before: s.described('`atMs` of the last entry of the previous page', v.optional(s.count)),
+  },
   responses: {
     200: s.json(
       `Up to ${AUDIT_PAGE_MAX} entries, newest first`,
-      s.object({ entries: s.list(AuditEntry) }, 'Audit'),
+      s.titled('Audit', { entries: v.array(AuditEntry) }),
     ),
   },
   async handler(c) {
-    const beforeMs = Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER)
+    const beforeMs = c.req.valid('query').before ?? Number.MAX_SAFE_INTEGER
     const entries = await getAuditLog(c).entries(beforeMs)
 
     return c.json({ entries })
   },
-}
+})

@@ -4,6 +4,7 @@
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode as decodeMultihash } from 'multiformats/hashes/digest'
+import * as v from 'valibot'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
@@ -17,8 +18,9 @@ import { readSignedRecord } from '../../../protocol/dht/records/signed-record.ts
 import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/types.ts'
 import { cacheScope } from '../../core/access/authorization.ts'
 import { hash } from '../../core/edge-keys.ts'
-import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
+import { type Json, type RouteContext, route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { getRequestRegion } from '../../routing/region.ts'
 import { parseCid, parseKey } from '../routes.ts'
@@ -32,11 +34,13 @@ const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
 const IPNS_CACHE_SECONDS_MAX = 60
 
 /** The schema `peer` of the Delegated Routing V1 HTTP API. */
-const RoutedPeer = s.object(
-  { Schema: s.only('peer'), ID: s.text(), Addrs: s.list(s.text()), Protocols: s.list(s.text()) },
-  'RoutedPeer',
-)
-type PeerEntry = s.TypeOf<typeof RoutedPeer>
+const RoutedPeer = s.titled('RoutedPeer', {
+  Schema: v.literal('peer'),
+  ID: v.string(),
+  Addrs: v.array(v.string()),
+  Protocols: v.array(v.string()),
+})
+type PeerEntry = Json<typeof RoutedPeer>
 
 const NDJSON = 'application/x-ndjson'
 
@@ -49,83 +53,198 @@ const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
   'over-quota': 507,
 }
 
-const networkQuery = { network: s.networkName }
+const networkQuery = { network: s.network }
 const filters = {
   ...networkQuery,
   'filter-addrs': s.described(
     'Comma-separated protocols to filter addresses by. Prefix a protocol with `!` to exclude it',
-    s.text(),
+    v.optional(v.string()),
   ),
   'filter-protocols': s.described(
     'Comma-separated protocols, of which a peer must support at least one',
-    s.text(),
+    v.optional(v.string()),
   ),
 }
-const peerListBody = (field: string): s.Body => ({
+const peerListBody = <Field extends string>(field: Field) => ({
   description: 'Peers with their addresses',
-  content: { [s.JSON_TYPE]: s.object({ [field]: s.list(RoutedPeer) }), [NDJSON]: RoutedPeer },
-})
-const keyParam = s.described('A CID or a PeerId', s.text())
-const ipnsNameParam = s.described('The name of an IPNS record: the CID of a libp2p key', s.text())
-
-export const ipfs: EdgeFeature = {
-  name: 'ipfs',
-  routes: {
-    'GET /routing/v1/providers/:cid': {
-      summary: 'Find the providers of a CID',
-      access: { right: 'dht', anonymous: true },
-      path: { cid: s.described('A CID', s.text()) },
-      query: filters,
-      responses: { 200: peerListBody('Providers') },
-      errors: { 422: ['unprocessable'] },
-      handler: findProviders,
-    },
-    'GET /routing/v1/peers/:peer': {
-      summary: 'Find the addresses of a peer',
-      access: { right: 'dht', anonymous: true },
-      path: { peer: s.described('A PeerId, as a CID or in base58', s.text()) },
-      query: filters,
-      responses: { 200: peerListBody('Peers') },
-      errors: { 422: ['unprocessable'] },
-      handler: findPeer,
-    },
-    'GET /routing/v1/dht/closest/peers/:key': {
-      summary: 'Find the announced peers that are closest to a key',
-      access: { right: 'dht', anonymous: true },
-      path: { key: keyParam },
-      query: filters,
-      responses: { 200: peerListBody('Peers') },
-      errors: { 422: ['unprocessable'] },
-      handler: findClosestPeers,
-    },
-    'GET /routing/v1/ipns/:name': {
-      summary: 'Resolve an IPNS name',
-      access: { right: 'dht', anonymous: true },
-      path: { name: ipnsNameParam },
-      query: networkQuery,
-      responses: { 200: s.bytes('The record', IPNS_TYPE) },
-      errors: { 404: ['no-such-record'], 422: ['unprocessable'] },
-      handler: getIpns,
-    },
-    'PUT /routing/v1/ipns/:name': {
-      summary: 'Publish an IPNS name',
-      access: { right: 'dht', anonymous: true },
-      path: { name: ipnsNameParam },
-      query: networkQuery,
-      body: s.bytes('The record', IPNS_TYPE),
-      bytesMax: DHT_IPNS_BYTES_MAX,
-      responses: { 200: { description: 'The record was stored' } },
-      errors: {
-        409: ['stale'],
-        415: ['unsupported-media-type'],
-        422: ['unprocessable'],
-        503: ['busy'],
-        507: ['over-quota'],
-      },
-      handler: putIpns,
-    },
+  content: {
+    [s.JSON_TYPE]: v.object(v.entriesFromList([field], v.array(RoutedPeer))),
+    [NDJSON]: RoutedPeer,
   },
+})
+type FilterContext = RouteContext<{ query: typeof filters }>
+
+const keyParam = s.described('A CID or a PeerId', v.string())
+const ipnsNameParam = s.described('The name of an IPNS record: the CID of a libp2p key', v.string())
+
+const routes: Routes = {
+  'GET /routing/v1/providers/:cid': route({
+    summary: 'Find the providers of a CID',
+    access: { right: 'dht', anonymous: true },
+    path: { cid: s.described('A CID', v.string()) },
+    query: filters,
+    responses: { 200: peerListBody('Providers') },
+    errors: { 422: ['unprocessable'] },
+    async handler(c) {
+      const key = parseKey(c.req.valid('param').cid)?.key
+      if (key === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const near = getRequestRegion(c.req.raw)
+      const answer = await queryShard(c, {
+        kind: 'providers',
+        key,
+        limit: DHT_PROVIDERS_ANSWERED_MAX,
+        near,
+      })
+      if (answer.kind !== 'providers') {
+        return refuseUnanswered(c)
+      }
+
+      const found = answer.providers.map(({ peer }) => peer)
+      return answerPeers(c, await describePeers(c, found), (Providers) => c.json({ Providers }))
+    },
+  }),
+  'GET /routing/v1/peers/:peer': route({
+    summary: 'Find the addresses of a peer',
+    access: { right: 'dht', anonymous: true },
+    path: { peer: s.described('A PeerId, as a CID or in base58', v.string()) },
+    query: filters,
+    responses: { 200: peerListBody('Peers') },
+    errors: { 422: ['unprocessable'] },
+    async handler(c) {
+      const respond = (peers: PeerEntry[]) => answerPeers(c, peers, (Peers) => c.json({ Peers }))
+      const text = c.req.valid('param').peer
+      const key = parseKey(text)?.key
+
+      // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we
+      // respond with "not found" rather than with an error.
+      if (key === undefined) {
+        return isIpfsPeerId(text) ? respond([]) : refuseBadKey(c)
+      }
+
+      const answer = await queryShard(c, signedRecordRequest(key))
+      if (answer.kind === 'nothing') {
+        return respond([])
+      }
+
+      return answer.kind === 'record'
+        ? respond([toPeerEntry(key, answer.bytes)])
+        : refuseUnanswered(c)
+    },
+  }),
+  'GET /routing/v1/dht/closest/peers/:key': route({
+    summary: 'Find the announced peers that are closest to a key',
+    access: { right: 'dht', anonymous: true },
+    path: { key: keyParam },
+    query: filters,
+    responses: { 200: peerListBody('Peers') },
+    errors: { 422: ['unprocessable'] },
+    async handler(c) {
+      const target = parseKey(c.req.valid('param').key)?.key
+      if (target === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const answer = await queryShard(c, { kind: 'closest', target, limit: DHT_CLOSEST_MAX })
+      if (answer.kind !== 'closest') {
+        return refuseUnanswered(c)
+      }
+
+      const entries = answer.records.map(({ key, bytes }) => toPeerEntry(key, bytes))
+      return answerPeers(c, entries, (Peers) => c.json({ Peers }))
+    },
+  }),
+  'GET /routing/v1/ipns/:name': route({
+    summary: 'Resolve an IPNS name',
+    access: { right: 'dht', anonymous: true },
+    path: { name: ipnsNameParam },
+    query: networkQuery,
+    responses: { 200: s.bytes('The record', IPNS_TYPE) },
+    errors: { 404: ['no-such-record'], 422: ['unprocessable'] },
+    async handler(c) {
+      const name = parseIpnsName(c.req.valid('param').name)
+      if (name === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const key = await ipnsKey(hash, name)
+      const answer = await queryShard(c, signedRecordRequest(key))
+      if (answer.kind === 'nothing') {
+        return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
+      }
+
+      if (answer.kind !== 'record') {
+        return refuseUnanswered(c)
+      }
+
+      const found = readIpns(answer.bytes)
+      if (found === undefined) {
+        return refuse(c, 500, 'internal', 'the stored record is not an IPNS record')
+      }
+
+      const secondsLeft = Math.floor((answer.expiresAtMs - Date.now()) / 1_000)
+      const seconds = Math.max(0, Math.min(IPNS_CACHE_SECONDS_MAX, secondsLeft))
+      const headers = {
+        'Content-Type': IPNS_TYPE,
+        'Cache-Control': `${cacheScope(c)}, max-age=${seconds}`,
+      }
+      c.header('Vary', 'Accept', { append: true })
+
+      return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
+    },
+  }),
+  'PUT /routing/v1/ipns/:name': route({
+    summary: 'Publish an IPNS name',
+    access: { right: 'dht', anonymous: true },
+    path: { name: ipnsNameParam },
+    query: networkQuery,
+    body: s.bytes('The record', IPNS_TYPE),
+    bytesMax: DHT_IPNS_BYTES_MAX,
+    responses: { 200: { description: 'The record was stored' } },
+    errors: {
+      409: ['stale'],
+      415: ['unsupported-media-type'],
+      422: ['unprocessable'],
+      503: ['busy'],
+      507: ['over-quota'],
+    },
+    /**
+     * Stores an IPNS record. The record's signature proves that its author holds the name's key, so
+     * an edge without access control needs no other credential.
+     */
+    async handler(c) {
+      const name = parseIpnsName(c.req.valid('param').name)
+      if (name === undefined) {
+        return refuseBadKey(c)
+      }
+
+      const record = await verifyIpns(name, c.get('bodyBytes'))
+      if (record === undefined) {
+        const message = 'the record is malformed, expired, or not signed by the key of the name'
+        return refuse(c, 422, 'unprocessable', message)
+      }
+
+      const request = await withAddressTag(c, { kind: 'put', record, owner: undefined })
+      const answer = await queryShard(c, request)
+      if (answer.kind === 'stored') {
+        return c.body(null, 200)
+      }
+
+      if (answer.kind !== 'refused') {
+        return refuseUnanswered(c)
+      }
+
+      const { reason, retryAfterMs } = answer
+      const status = REFUSAL_STATUS[reason] ?? 422
+      const code = status === 422 ? 'unprocessable' : reason
+      return refuse(c, status, code, `the record was refused: ${reason}`, { retryAfterMs })
+    },
+  }),
 }
+
+export const ipfs: EdgeFeature = { name: 'ipfs', routes }
 
 const refuseBadKey = (c: EdgeContext) =>
   refuse(c, 422, 'unprocessable', 'the path must end with a CID that this DHT can store')
@@ -139,27 +258,6 @@ function signedRecordRequest(key: Uint8Array): ShardRequest {
 
 // ---- providers and peers
 
-async function findProviders(c: EdgeContext): Promise<Response> {
-  const key = parseKey(c.req.param('cid') ?? '')?.key
-  if (key === undefined) {
-    return refuseBadKey(c)
-  }
-
-  const near = getRequestRegion(c.req.raw)
-  const answer = await queryShard(c, {
-    kind: 'providers',
-    key,
-    limit: DHT_PROVIDERS_ANSWERED_MAX,
-    near,
-  })
-  if (answer.kind !== 'providers') {
-    return refuseUnanswered(c)
-  }
-
-  const found = answer.providers.map(({ peer }) => peer)
-  return answerPeers(c, 'Providers', await describePeers(c, found))
-}
-
 /** Looks up the announced addresses of all peers in one batch. */
 async function describePeers(
   c: EdgeContext,
@@ -171,26 +269,6 @@ async function describePeers(
     const answer = answers[i]
     return toPeerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)
   })
-}
-
-async function findPeer(c: EdgeContext): Promise<Response> {
-  const text = c.req.param('peer') ?? ''
-  const key = parseKey(text)?.key
-
-  // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond
-  // with "not found" rather than with an error.
-  if (key === undefined) {
-    return isIpfsPeerId(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
-  }
-
-  const answer = await queryShard(c, signedRecordRequest(key))
-  if (answer.kind === 'nothing') {
-    return answerPeers(c, 'Peers', [])
-  }
-
-  return answer.kind === 'record'
-    ? answerPeers(c, 'Peers', [toPeerEntry(key, answer.bytes)])
-    : refuseUnanswered(c)
 }
 
 /**
@@ -213,86 +291,7 @@ function isIpfsPeerId(text: string): boolean {
   )
 }
 
-async function findClosestPeers(c: EdgeContext): Promise<Response> {
-  const target = parseKey(c.req.param('key') ?? '')?.key
-  if (target === undefined) {
-    return refuseBadKey(c)
-  }
-
-  const answer = await queryShard(c, { kind: 'closest', target, limit: DHT_CLOSEST_MAX })
-  if (answer.kind !== 'closest') {
-    return refuseUnanswered(c)
-  }
-
-  const entries = answer.records.map(({ key, bytes }) => toPeerEntry(key, bytes))
-  return answerPeers(c, 'Peers', entries)
-}
-
 // ---- IPNS, the mutable names of IPFS
-
-async function getIpns(c: EdgeContext): Promise<Response> {
-  const name = parseIpnsName(c.req.param('name') ?? '')
-  if (name === undefined) {
-    return refuseBadKey(c)
-  }
-
-  const key = await ipnsKey(hash, name)
-  const answer = await queryShard(c, signedRecordRequest(key))
-  if (answer.kind === 'nothing') {
-    return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
-  }
-
-  if (answer.kind !== 'record') {
-    return refuseUnanswered(c)
-  }
-
-  const found = readIpns(answer.bytes)
-  if (found === undefined) {
-    return refuse(c, 500, 'internal', 'the stored record is not an IPNS record')
-  }
-
-  const secondsLeft = Math.floor((answer.expiresAtMs - Date.now()) / 1_000)
-  const seconds = Math.max(0, Math.min(IPNS_CACHE_SECONDS_MAX, secondsLeft))
-  const headers = {
-    'Content-Type': IPNS_TYPE,
-    'Cache-Control': `${cacheScope(c)}, max-age=${seconds}`,
-  }
-  c.header('Vary', 'Accept', { append: true })
-
-  return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
-}
-
-/**
- * Stores an IPNS record. The record's signature proves that its author holds the name's key, so an
- * edge without access control needs no other credential.
- */
-async function putIpns(c: EdgeContext): Promise<Response> {
-  const name = parseIpnsName(c.req.param('name') ?? '')
-  if (name === undefined) {
-    return refuseBadKey(c)
-  }
-
-  const record = await verifyIpns(name, c.get('bodyBytes'))
-  if (record === undefined) {
-    const message = 'the record is malformed, expired, or not signed by the key of the name'
-    return refuse(c, 422, 'unprocessable', message)
-  }
-
-  const request = await withAddressTag(c, { kind: 'put', record, owner: undefined })
-  const answer = await queryShard(c, request)
-  if (answer.kind === 'stored') {
-    return c.body(null, 200)
-  }
-
-  if (answer.kind !== 'refused') {
-    return refuseUnanswered(c)
-  }
-
-  const { reason, retryAfterMs } = answer
-  const status = REFUSAL_STATUS[reason] ?? 422
-  const code = status === 422 ? 'unprocessable' : reason
-  return refuse(c, status, code, `the record was refused: ${reason}`, { retryAfterMs })
-}
 
 /**
  * Returns undefined if the record is malformed, expired, or not signed with the name's key. The
@@ -356,9 +355,9 @@ interface Filters {
   readonly protocols: readonly string[]
 }
 
-function parseFilters(c: EdgeContext): Filters {
-  const readWords = (name: string) =>
-    (c.req.query(name) ?? '').split(',').filter((word) => word !== '')
+function parseFilters(c: FilterContext): Filters {
+  const readWords = (name: keyof typeof filters) =>
+    (c.req.valid('query')[name] ?? '').split(',').filter((word) => word !== '')
   return { addresses: readWords('filter-addrs'), protocols: readWords('filter-protocols') }
 }
 
@@ -401,25 +400,26 @@ function passesFilters(address: string, filters: readonly string[]): boolean {
 }
 
 function answerPeers(
-  c: EdgeContext,
-  field: 'Providers' | 'Peers',
+  c: FilterContext,
   peers: readonly PeerEntry[],
+  toJson: (entries: readonly PeerEntry[]) => Response,
 ): Response {
   const filters = parseFilters(c)
   const entries = peers.flatMap((peer) => applyFilters(peer, filters) ?? [])
   const seconds = entries.length === 0 ? EMPTY_CACHE_SECONDS : FOUND_CACHE_SECONDS
-  const headers = {
-    'Cache-Control': `${cacheScope(c)}, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
-  }
+  c.header(
+    'Cache-Control',
+    `${cacheScope(c)}, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
+  )
 
   // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
   c.header('Vary', 'Accept', { append: true })
 
   const acceptsNdjson = (c.req.header('Accept') ?? '').includes(NDJSON)
   if (!acceptsNdjson) {
-    return c.json({ [field]: entries }, 200, headers)
+    return toJson(entries)
   }
 
   const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
-  return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
+  return c.body(lines, 200, { 'Content-Type': NDJSON })
 }

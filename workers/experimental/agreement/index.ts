@@ -19,6 +19,7 @@ import { getAddressOrPrefix } from '../../core/client-address.ts'
 import { keyedHash } from '../../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, Stub } from '../../core/feature.ts'
 import { refuseUpgrade } from '../../core/refusal.ts'
+import { type RouteContext, route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { socketRequest, socketRoute } from '../../core/sockets.ts'
 
@@ -31,13 +32,9 @@ interface Bindings extends Env, RoomLists {
 const path = {
   room: s.described('The room that the agreement belongs to', s.roomName),
 }
-const query = {
-  network: s.networkName,
-  tag: s.described(
-    'Derived from the password, if the room has one',
-    s.text({ pattern: '^[A-Za-z0-9_-]{22}$' }),
-  ),
-}
+const query = { network: s.network, tag: s.passwordTag }
+type LogContext = RouteContext<{ path: typeof path; query: typeof query }>
+
 /** The leading groups of an IP address that form its block: a /24 in IPv4, or a /48 in IPv6. */
 const BLOCK_GROUPS = 3
 const BLOCK_HASH_BYTES = 12
@@ -61,7 +58,7 @@ export const agreement: EdgeFeature = {
       handler: openLog,
       findObject: findLog,
     }),
-    'DELETE /v1/agreements/:room': {
+    'DELETE /v1/agreements/:room': route({
       summary: "Delete a room's agreement and lift its bans, so that the room can found a new one",
       access: 'admin',
       path,
@@ -72,21 +69,21 @@ export const agreement: EdgeFeature = {
         await getLog(c).erase()
         return c.body(null, 204)
       },
-    },
+    }),
   },
 }
 
 /** The query's `tag` is derived from the room's password, and each tag has a log of its own. */
-function getLog(c: EdgeContext): LogStub {
-  const room = c.req.param('room') ?? ''
-  const name = agreementObjectName(c.get('network'), room, c.req.query('tag') ?? '')
+function getLog(c: LogContext): LogStub {
+  const { room } = c.req.valid('param')
+  const name = agreementObjectName(c.get('network'), room, c.req.valid('query').tag ?? '')
   return (c.env as Bindings).AGREEMENT_LOGS.getByName(name)
 }
 
 /** Returns the room's log, or undefined unless the edge's settings allow this room an agreement. */
-function findLog(c: EdgeContext): LogStub | undefined {
-  const setting = findRoomSetting(c.env as Bindings, c.req.param('room') ?? '')
-  const hasPassword = Boolean(c.req.query('tag'))
+function findLog(c: LogContext): LogStub | undefined {
+  const setting = findRoomSetting(c.env as Bindings, c.req.valid('param').room)
+  const hasPassword = Boolean(c.req.valid('query').tag)
   const allowsPassword = setting === 'AGREEMENT_PASSWORD_ROOMS'
   if (setting === undefined || (hasPassword && !allowsPassword)) {
     return undefined
@@ -96,11 +93,11 @@ function findLog(c: EdgeContext): LogStub | undefined {
 }
 
 /** Forwards the WebSocket request to the log, with a header that says who the caller is. */
-async function openLog(c: EdgeContext): Promise<Response> {
+async function openLog(c: LogContext): Promise<Response> {
   const request = c.req.raw
   const log = findLog(c)
   if (log === undefined) {
-    const detail = c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED
+    const detail = c.req.valid('query').tag ? NOT_FOR_PASSWORDS : NOT_LISTED
     return refuseUpgrade(request, 'not-allowed', 0, detail)
   }
 

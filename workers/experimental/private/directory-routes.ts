@@ -2,6 +2,7 @@
 // and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the
 // whole list, so a request reveals nothing about whom the peer talks to.
 
+import * as v from 'valibot'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
@@ -16,8 +17,8 @@ import { HOP_USERS_MAX } from '../../../protocol/experimental/private/limits.ts'
 import { getAddressOrPrefix } from '../../core/client-address.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { paidWrite } from '../../core/payments.ts'
+import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
-import { getBody } from '../../routing/validation.ts'
 
 /** A hop publishes its current key, and the next one shortly before it changes keys. */
 const RECORDS_MAX = 2
@@ -27,24 +28,21 @@ const REGISTRATION_BYTES_MAX = 20_000
  */
 export const HOP_ENTRY_COST = { rows: 1, bytes: 0 }
 
-const layer = s.oneOf(LAYERS)
+const layer = v.picklist(LAYERS)
 const record = s.described(
   "One of the hop's public keys, with its signature (protocol/experimental/private/crypto/hop-record.ts)",
   s.base64urlBytes(HOP_RECORD_BYTES),
 )
-const ListedHop = s.object(
-  {
-    id: s.peerId,
-    layer,
-    asn: s.count,
-    country: s.text(),
-    users: s.described('How many users the hop says it has', s.count),
-    recordsAtMs: s.described('When the hop last changed its records', s.ms),
-    records: s.list(record),
-  },
-  'ListedHop',
-)
-const HopList = s.object({
+const ListedHop = s.titled('ListedHop', {
+  id: s.peerId,
+  layer,
+  asn: s.count,
+  country: v.string(),
+  users: s.described('How many users the hop says it has', s.count),
+  recordsAtMs: s.described('When the hop last changed its records', s.ms),
+  records: v.array(record),
+})
+const HopList = v.object({
   atMs: s.described("The current time on the edge's clock, which all peers follow", s.ms),
   frozenAtMs: s.described(
     'When the edge took this snapshot of the list. All peers get the same one for a while',
@@ -52,10 +50,10 @@ const HopList = s.object({
   ),
   tickMs: s.described('The length of a tick, the interval at which messages move', s.count),
   keyTicks: s.described("For how many ticks a hop's key is valid", s.count),
-  hops: s.list(ListedHop),
+  hops: v.array(ListedHop),
   stored: s.described(
     'Confirmations of messages that have reached a mailbox. A sender looks for its own among them',
-    s.list(s.base64url),
+    v.array(s.base64url),
   ),
 })
 
@@ -63,79 +61,77 @@ export function getDirectory(c: EdgeContext) {
   return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
 }
 
-const Registration = s.object({
-  layer: s.optional(layer),
-  users: s.integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
-  records: s.list(record, { minItems: 1, maxItems: RECORDS_MAX }),
+const Registration = s.strictObject({
+  layer: v.optional(layer),
+  users: s.integer(0, HOP_USERS_MAX.server),
+  records: v.pipe(v.array(record), v.minLength(1), v.maxLength(RECORDS_MAX)),
 })
 
 export const directoryRoutes: Routes = {
-  'GET /v1/private/hops': {
+  'GET /v1/private/hops': route({
     summary: 'List the hops of private routes',
     access: { right: 'mail', anonymous: true },
     priority: 'normal',
     query: {
-      network: s.networkName,
+      network: s.network,
       since: s.described(
         'The `frozenAtMs` of the previous response. Older records and confirmations are omitted',
-        s.count,
+        v.optional(s.count),
       ),
     },
     responses: {
       200: s.json('The hops of the network', HopList),
     },
-    handler: async (c) => c.json(await getDirectory(c).list(Number(c.req.query('since') ?? 0))),
-  },
-  'POST /v1/private/hops': {
+    handler: async (c) => c.json(await getDirectory(c).list(c.req.valid('query').since ?? 0)),
+  }),
+  'POST /v1/private/hops': route({
     summary: 'Register the caller as a hop, or extend its registration',
     access: { right: 'mail' },
-    query: { network: s.networkName },
+    query: { network: s.network },
     body: s.json('The hop to register. If `layer` is omitted, the edge chooses one', Registration),
     bytesMax: REGISTRATION_BYTES_MAX,
     responses: {
       200: s.json(
         'The assigned `layer`, which is absent if the directory has no free slot',
-        s.object({ layer: s.optional(layer) }),
+        v.object({ layer: v.optional(layer) }),
       ),
     },
     errors: { 400: ['malformed'] },
-    handler: registerHop,
-  },
-  'GET /network/private': {
+    async handler(c) {
+      const registration = c.req.valid('json')
+
+      // In local development, the platform reports the same made-up location for every caller.
+      const isLocal = getAddressOrPrefix(c.req.raw) === undefined
+      const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
+      const location = isLocal ? undefined : cf
+      const { asn, country } = location ?? {}
+
+      const peer = {
+        id: peerIdText(c.get('pass').subject),
+        asn: typeof asn === 'number' ? asn : UNKNOWN_ASN,
+        country: typeof country === 'string' ? country : '',
+      }
+
+      const register = () => getDirectory(c).renew(peer, registration)
+
+      // If the directory is full, it assigns no layer and stores nothing, so the write is refunded.
+      const wasStored = (assignedLayer: Layer | undefined) => assignedLayer !== undefined
+      const assignedLayer = await paidWrite(c, HOP_ENTRY_COST, register, wasStored)
+
+      return c.json({ layer: assignedLayer })
+    },
+  }),
+  'GET /network/private': route({
     summary: 'How many hops and users the private routes of a network have',
     access: 'viewer',
-    query: { network: s.networkName },
+    query: { network: s.network },
     responses: {
-      200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })),
+      200: s.json('The number of hops and users', v.object({ hops: s.count, users: s.count })),
     },
     async handler(c) {
       // With a time in the far future, the list comes without records and confirmations.
       const { hops } = await getDirectory(c).list(Number.MAX_SAFE_INTEGER)
       return c.json({ hops: hops.length, users: takeCensus(hops).users })
     },
-  },
-}
-
-async function registerHop(c: EdgeContext): Promise<Response> {
-  const registration = getBody(c, Registration)
-
-  // In local development, the platform reports the same made-up location for every caller.
-  const isLocal = getAddressOrPrefix(c.req.raw) === undefined
-  const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
-  const location = isLocal ? undefined : cf
-  const { asn, country } = location ?? {}
-
-  const peer = {
-    id: peerIdText(c.get('pass').subject),
-    asn: typeof asn === 'number' ? asn : UNKNOWN_ASN,
-    country: typeof country === 'string' ? country : '',
-  }
-
-  const register = () => getDirectory(c).renew(peer, registration)
-
-  // If the directory is full, it assigns no layer and stores nothing, so the write is refunded.
-  const wasStored = (assignedLayer: Layer | undefined) => assignedLayer !== undefined
-  const assignedLayer = await paidWrite(c, HOP_ENTRY_COST, register, wasStored)
-
-  return c.json({ layer: assignedLayer })
+  }),
 }

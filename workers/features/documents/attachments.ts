@@ -6,6 +6,7 @@
 // A finished upload is adopted by the document's Durable Object, and then lives as
 // long as the document. A detached attachment is erased after a week, unless it is adopted again.
 
+import * as v from 'valibot'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -16,9 +17,10 @@ import {
   FILE_COMPLETE_STATUS,
   getAttachment,
 } from '../../../protocol/features/attachments/service.ts'
-import type { EdgeContext, Route, Routes } from '../../core/feature.ts'
+import type { Routes } from '../../core/feature.ts'
 import { getPayer, pay, tryToPay } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
+import { type RouteContext, route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import {
   ATTACHMENT_ROUTES,
@@ -28,6 +30,7 @@ import {
   refuseLostUpload,
 } from '../attachments/index.ts'
 import {
+  DOCUMENT_ROUTE,
   getRequestedLog,
   type LogStub,
   logObjectName,
@@ -35,85 +38,109 @@ import {
   tokenAllowsWriting,
 } from './logs.ts'
 
-/** The parameters that name a document, and the rule that checks the token against it. */
-type DocumentRoute = Required<Pick<Route, 'access' | 'path' | 'query'>>
-
 const headers = {
-  [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlBytes(SIZES.hash)),
+  [ACCESS_KEY_HEADER]: s.described(
+    "A writer's access key",
+    v.optional(s.base64urlBytes(SIZES.hash)),
+  ),
 }
 
 const dryRun = s.described(
   'Ignore the body, and only check that the file fits the allowance',
-  s.only('1'),
+  v.optional(v.literal('1')),
 )
 
 /** What it costs to remember that a file was detached before its upload, which would have paid. */
 const EARLY_DETACH_COST = { rows: 2, bytes: 64 }
 
-export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
-  /** Takes the description of a route for plain attachments, and adds the document's parameters. */
-  const inDocument = <Base extends Required<Pick<Route, 'path' | 'query'>>>(base: Base) => ({
-    ...base,
-    access: documentRoute.access,
-    path: { ...documentRoute.path, ...base.path },
-    query: { ...documentRoute.query, ...base.query },
-  })
+// These routes take the parameters of the plain attachments' routes, and those of the document.
+const { put: chunkUpload, get: chunkDownload, delete: wholeAttachment } = ATTACHMENT_ROUTES
+const fileRoute = { ...DOCUMENT_ROUTE, path: { ...DOCUMENT_ROUTE.path, ...wholeAttachment.path } }
+const chunkRoute = { ...DOCUMENT_ROUTE, path: { ...DOCUMENT_ROUTE.path, ...chunkUpload.path } }
+const changeRoute = { ...wholeAttachment, ...fileRoute, headers }
 
-  // Restoring and detaching both reuse the description of the plain DELETE route, because they too
-  // name a whole attachment and have an empty response.
-  const { put: chunkUpload, get: chunkDownload, delete: wholeAttachment } = ATTACHMENT_ROUTES
+export const attachmentRoutes: Routes = {
+  'PUT /v1/documents/:id/attachments/:attachment/:index': route({
+    ...chunkUpload,
+    ...chunkRoute,
+    query: { ...chunkRoute.query, ...chunkUpload.query, dryRun },
+    summary: "Upload a chunk of a document's attachment, as a writer",
+    headers,
+    errors: { ...chunkUpload.errors, 403: ['not-allowed'] },
+    async handler(c) {
+      const accessRefusal = await refuseUnlessWriter(c, getRequestedLog(c))
+      if (accessRefusal !== undefined) {
+        return accessRefusal
+      }
 
-  return {
-    'PUT /v1/documents/:id/attachments/:attachment/:index': {
-      ...inDocument({ ...chunkUpload, query: { ...chunkUpload.query, dryRun } }),
-      summary: "Upload a chunk of a document's attachment, as a writer",
-      headers,
-      errors: { ...chunkUpload.errors, 403: ['not-allowed'] },
-      handler: uploadChunk,
+      if (c.req.valid('query').dryRun === '1') {
+        return checkAllowance(c, requestedAttachment(c))
+      }
+
+      const response = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)
+      if (response.status !== FILE_COMPLETE_STATUS) {
+        return response
+      }
+
+      const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c), await getPayer(c))
+      return isAdopted ? response : refuseLostUpload(c)
     },
-    'GET /v1/documents/:id/attachments/:attachment/:index': {
-      ...inDocument(chunkDownload),
-      summary: "Download a chunk of a document's attachment",
-      errors: { 404: ['not-found', 'not-uploaded'] },
-      handler: downloadChunk,
+  }),
+  'GET /v1/documents/:id/attachments/:attachment/:index': route({
+    ...chunkDownload,
+    ...chunkRoute,
+    summary: "Download a chunk of a document's attachment",
+    errors: { 404: ['not-found', 'not-uploaded'] },
+    handler: downloadChunk,
+  }),
+  'PUT /v1/documents/:id/attachments/:attachment': route({
+    ...changeRoute,
+    summary: 'Restore a detached attachment, as a writer',
+    errors: { 403: ['not-allowed'], 404: ['not-found'] },
+    async handler(c) {
+      const log = getRequestedLog(c)
+      const refusal = await refuseUnlessWriter(c, log)
+      if (refusal !== undefined) {
+        return refusal
+      }
+
+      await pay(c, RESTORE_COST)
+
+      if (await log.adoptAttachment(attachmentId(c), 'prepaid')) {
+        return c.body(null, 204)
+      }
+
+      const problem = 'the attachment has been erased, or has not been uploaded yet'
+      return refuse(c, 404, 'not-found', `${problem}; attach the file again`)
     },
-    'PUT /v1/documents/:id/attachments/:attachment': {
-      ...inDocument(wholeAttachment),
-      summary: 'Restore a detached attachment, as a writer',
-      headers,
-      errors: { 403: ['not-allowed'], 404: ['not-found'] },
-      handler: restoreAttachment,
+  }),
+  'DELETE /v1/documents/:id/attachments/:attachment': route({
+    ...changeRoute,
+    summary: "Detach a document's attachment, as a writer, which erases it after a week",
+    errors: { 403: ['not-allowed'] },
+    async handler(c) {
+      const log = getRequestedLog(c)
+      const refusal = await refuseUnlessWriter(c, log)
+      if (refusal !== undefined) {
+        return refusal
+      }
+
+      const id = attachmentId(c)
+      await log.detachAttachment(id)
+
+      // A used-up allowance must not keep a file queued, so others may then go on seeing
+      // `not-uploaded`.
+      const wasNeverUploaded = (await log.attachmentStatus(id)) === 'unknown'
+      if (wasNeverUploaded && (await tryToPay(c, EARLY_DETACH_COST))) {
+        await log.rememberAttachment(id)
+      }
+
+      return c.body(null, 204)
     },
-    'DELETE /v1/documents/:id/attachments/:attachment': {
-      ...inDocument(wholeAttachment),
-      summary: "Detach a document's attachment, as a writer, which erases it after a week",
-      headers,
-      errors: { 403: ['not-allowed'] },
-      handler: detachAttachment,
-    },
-  }
+  }),
 }
 
-async function uploadChunk(c: EdgeContext): Promise<Response> {
-  const accessRefusal = await refuseUnlessWriter(c, getRequestedLog(c))
-  if (accessRefusal !== undefined) {
-    return accessRefusal
-  }
-
-  if (c.req.query('dryRun') === '1') {
-    return checkAllowance(c, requestedAttachment(c))
-  }
-
-  const response = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)
-  if (response.status !== FILE_COMPLETE_STATUS) {
-    return response
-  }
-
-  const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c), await getPayer(c))
-  return isAdopted ? response : refuseLostUpload(c)
-}
-
-async function downloadChunk(c: EdgeContext): Promise<Response> {
+async function downloadChunk(c: RouteContext<typeof chunkRoute>): Promise<Response> {
   switch (await getRequestedLog(c).attachmentStatus(attachmentId(c))) {
     case 'known': {
       const advice =
@@ -136,54 +163,17 @@ async function downloadChunk(c: EdgeContext): Promise<Response> {
   }
 }
 
-async function restoreAttachment(c: EdgeContext): Promise<Response> {
-  const log = getRequestedLog(c)
-  const refusal = await refuseUnlessWriter(c, log)
-  if (refusal !== undefined) {
-    return refusal
-  }
-
-  await pay(c, RESTORE_COST)
-
-  if (await log.adoptAttachment(attachmentId(c), 'prepaid')) {
-    return c.body(null, 204)
-  }
-
-  const problem = 'the attachment has been erased, or has not been uploaded yet'
-  return refuse(c, 404, 'not-found', `${problem}; attach the file again`)
-}
-
-async function detachAttachment(c: EdgeContext): Promise<Response> {
-  const log = getRequestedLog(c)
-  const refusal = await refuseUnlessWriter(c, log)
-  if (refusal !== undefined) {
-    return refusal
-  }
-
-  const id = attachmentId(c)
-  await log.detachAttachment(id)
-
-  // A used-up allowance must not keep a file queued, so others may then go on seeing
-  // `not-uploaded`.
-  const wasNeverUploaded = (await log.attachmentStatus(id)) === 'unknown'
-  if (wasNeverUploaded && (await tryToPay(c, EARLY_DETACH_COST))) {
-    await log.rememberAttachment(id)
-  }
-
-  return c.body(null, 204)
-}
-
-function requestedAttachment(c: EdgeContext) {
+function requestedAttachment(c: RouteContext<typeof fileRoute>) {
   return getAttachment(c.env, logObjectName(c, requestedDocument(c)), attachmentId(c))
 }
 
-function attachmentId(c: EdgeContext): string {
-  return c.req.param('attachment') ?? ''
+function attachmentId(c: RouteContext<typeof fileRoute>): string {
+  return c.req.valid('param').attachment
 }
 
 /** Both the caller's token and its role in the document must allow writing. */
-async function refuseUnlessWriter(c: EdgeContext, log: LogStub) {
-  const accessKey = fromBase64url(c.req.header(ACCESS_KEY_HEADER) ?? '') ?? NO_BYTES
+async function refuseUnlessWriter(c: RouteContext<{ headers: typeof headers }>, log: LogStub) {
+  const accessKey = fromBase64url(c.req.valid('header')[ACCESS_KEY_HEADER] ?? '') ?? NO_BYTES
   const peerId = c.get('pass').subject
   if (tokenAllowsWriting(c) && (await log.isWriter(accessKey, peerId, c.get('lease')))) {
     return undefined

@@ -1,7 +1,7 @@
 // The edge's feature for shared documents. Its main route opens the socket to a document's Durable
 // Object. A room can have a document of its own, which is open to the users who may join that room.
 
-import { DOCUMENT_SCOPE, isForNetwork } from '../../../protocol/core/access/access.ts'
+import { isForNetwork } from '../../../protocol/core/access/access.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { text } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
@@ -21,11 +21,11 @@ import { offeredJoin } from '../../../protocol/rooms/upgrade-headers.ts'
 import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuseUpgrade } from '../../core/refusal.ts'
-import * as s from '../../core/schema.ts'
 import { socketRequest, socketRoute } from '../../core/sockets.ts'
 import { attachmentRoutes } from './attachments.ts'
 import {
-  DOCUMENT_PATH_SCHEMA,
+  DOCUMENT_ROUTE,
+  type DocumentContext,
   deriveCatalogueId,
   getLog,
   getRequestedLog,
@@ -49,16 +49,6 @@ const DOCUMENT_WEBHOOK_URL = text<string>(
   },
 )
 
-/** The parameters and the access rule of the routes that reach into one document. */
-const DOCUMENT_ROUTE = {
-  access: { right: 'join', scope: requiredScope },
-  path: DOCUMENT_PATH_SCHEMA,
-  query: {
-    network: s.networkName,
-    room: s.described("The room's name, if this is a room's document", s.roomName),
-  },
-} as const
-
 export const documents: EdgeFeature = {
   name: 'documents',
   objects: { DOCUMENT_LOGS: 'DocumentLog' },
@@ -73,7 +63,7 @@ export const documents: EdgeFeature = {
       onDenied: (c) => reportRoomDenial(c, requestedRoom(c)),
       findObject: getRequestedLog,
     }),
-    ...attachmentRoutes(DOCUMENT_ROUTE),
+    ...attachmentRoutes,
     ...shareRoutes,
   },
   // The catalogue is the only document that the edge can find from an identity.
@@ -110,22 +100,6 @@ export function eraseDocumentAttachment(
 }
 
 /**
- * Returns what the caller's token must cover: the room for a room's document, and otherwise the
- * document itself. Every user may open their own catalogue,
- * so for that it returns undefined.
- */
-async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
-  const room = requestedRoom(c)
-  if (room !== undefined) {
-    return room
-  }
-
-  const id = c.req.param('id')
-  const isOwnCatalogue = id === (await deriveCatalogueId(peer))
-  return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
-}
-
-/**
  * Returns the id that identifies this connection to the document's other members. As in a room, it
  * is derived from a secret of the client, so that no other client can claim the same id.
  */
@@ -140,7 +114,7 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
  * Passes the upgrade to the document's object. The client's first `read` frame travels in a
  * subprotocol, which saves a round trip.
  */
-async function openLog(c: EdgeContext): Promise<Response> {
+async function openLog(c: DocumentContext): Promise<Response> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
   const [encodedRead] = valuesWithPrefix(offered, READ_SUBPROTOCOL_PREFIX)
   if (encodedRead === undefined) {
@@ -148,7 +122,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
   }
 
   const headers = {
-    [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
+    [DOCUMENT_HEADERS.id]: c.req.valid('param').id,
     [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
     [DOCUMENT_HEADERS.read]: encodedRead,
   }

@@ -1,6 +1,8 @@
 // Finds the Durable Object that stores a document, which is called its log.
 
+import * as v from 'valibot'
 import type { DocumentLog } from '../../../durable-objects/features/documents/index.ts'
+import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -11,6 +13,7 @@ import {
 } from '../../../protocol/features/documents/crypto/document-id.ts'
 import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, Stub } from '../../core/feature.ts'
+import type { RouteContext } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 
 export type LogStub = Stub<DocumentLog>
@@ -25,8 +28,34 @@ interface DocumentAddress {
   readonly room?: string | undefined
 }
 
-export const DOCUMENT_PATH_SCHEMA = {
-  id: s.described("The document's id", s.base64urlBytes(SIZES.hash)),
+const path = { id: s.described("The document's id", s.base64urlBytes(SIZES.hash)) }
+const query = {
+  network: s.network,
+  room: s.described("The room's name, if this is a room's document", v.optional(s.roomName)),
+}
+export type DocumentContext = RouteContext<{ path: typeof path; query: typeof query }>
+
+/** The parameters and the access rule of the routes that reach into one document. */
+export const DOCUMENT_ROUTE = {
+  access: { right: 'join', scope: requiredScope },
+  path,
+  query,
+} as const
+
+/**
+ * Returns what the caller's token must cover: the room for a room's document, and otherwise the
+ * document itself. Every user may open their own catalogue,
+ * so for that it returns undefined.
+ */
+async function requiredScope(c: DocumentContext, peer: Uint8Array): Promise<string | undefined> {
+  const room = requestedRoom(c)
+  if (room !== undefined) {
+    return room
+  }
+
+  const { id } = c.req.valid('param')
+  const isOwnCatalogue = id === (await deriveCatalogueId(peer))
+  return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
 }
 
 /**
@@ -43,26 +72,19 @@ export function getLog(c: EdgeContext, address: DocumentAddress): LogStub {
   return (c.env as Bindings).DOCUMENT_LOGS.getByName(logObjectName(c, address))
 }
 
-export function getRequestedLog(c: EdgeContext): LogStub {
+export function getRequestedLog(c: DocumentContext): LogStub {
   return getLog(c, requestedDocument(c))
 }
 
-export function requestedDocument(c: EdgeContext): DocumentAddress {
-  return { id: c.req.param('id') ?? '', room: requestedRoom(c) }
+export function requestedDocument(c: DocumentContext): DocumentAddress {
+  return { id: c.req.valid('param').id, room: requestedRoom(c) }
 }
 
 /** Returns the room whose document the request concerns, if any. */
-export function requestedRoom(c: EdgeContext): string | undefined {
-  // On a route that does not declare `room`, it has been neither validated nor checked against the
-  // user's access.
-  const querySchema = c.get('route')?.query
-  if (querySchema?.room === undefined) {
-    return undefined
-  }
-
+export function requestedRoom(c: DocumentContext): string | undefined {
   // Waypost's internal rooms have reserved names, and are open to every token. Naming one must not
   // give access to a document, so the token then has to cover the document's id.
-  const room = c.req.query('room')
+  const { room } = c.req.valid('query')
   return room !== undefined && isReservedName(room) ? undefined : room
 }
 

@@ -8,6 +8,7 @@
 // report must include the peer's ticket. A ticket is bound to `tab`, the connection id of its
 // endpoint.
 
+import * as v from 'valibot'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
@@ -20,27 +21,27 @@ import { keyedHash } from '../../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { getPayer } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
+import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { getCfProperties } from '../../routing/region.ts'
-import { getBody } from '../../routing/validation.ts'
 import { bufferAttempt, isMonitoringEnabled, listAttemptsToSkip } from './isolate-report.ts'
 
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
 
-const nat = s.oneOf(NAT_TYPES)
-const AttemptReport = s.object({
+const nat = v.picklist(NAT_TYPES)
+const AttemptReport = s.strictObject({
   nat,
-  peer: s.object({ tab: s.text(), nat, ticket: s.text() }),
-  opened: s.flag,
+  peer: s.strictObject({ tab: v.string(), nat, ticket: v.string() }),
+  opened: v.boolean(),
 })
 
 export const attemptRoutes: Routes = {
-  'POST /v1/attempts': {
+  'POST /v1/attempts': route({
     summary: 'Report the outcome of a direct connection attempt',
     priority: 'low',
     access: { right: 'join' },
-    query: { network: s.networkName },
+    query: { network: s.network },
     body: s.json("The caller's NAT, the peer, and whether the connection opened", AttemptReport),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
     responses: {
@@ -49,30 +50,55 @@ export const attemptRoutes: Routes = {
       },
     },
     errors: { 400: ['malformed'] },
-    handler: reportAttempt,
-  },
+    async handler(c) {
+      const { nat, opened, peer } = c.req.valid('json')
+      const peerProvider = await verifyTicket(c, peer.ticket, peer.tab)
+      if (!peerProvider) {
+        return refuse(
+          c,
+          400,
+          'malformed',
+          'the ticket is invalid, has expired, or belongs to another peer',
+        )
+      }
+
+      const ownProvider = await getProviderInfo(c)
+      if (ownProvider !== undefined && isMonitoringEnabled(c.env)) {
+        // The metrics service limits the rows that each client makes it write. `payer` is the
+        // client.
+        const payer = await getPayer(c)
+        const ownEnd = { ...ownProvider, nat }
+        const peerEnd = { ...peerProvider, nat: peer.nat }
+        bufferAttempt({ ends: [ownEnd, peerEnd], opened, payer })
+      }
+
+      return c.body(null, 204)
+    },
+  }),
 }
 
 /** The schema of `attempts` in the bootstrap response, which a client fetches when it starts. */
-export const attemptsField = s.optional(
-  s.described(
-    "Present if the request has `tab` and the edge knows the caller's provider",
-    s.object({
+export const attemptsField = s.described(
+  "Present if the request has `tab` and the edge knows the caller's provider",
+  v.optional(
+    v.object({
       ticket: s.described(
         "A signed statement of the caller's provider, which peers include in their reports",
-        s.text(),
+        v.string(),
       ),
       rarelyWorking: s.described(
         "Kinds of attempts to skip: the caller's NAT, and the peer's provider and NAT",
-        s.list(s.text()),
+        v.array(v.string()),
       ),
     }),
   ),
 )
 
 /** Resolves to that field: the caller's ticket, and the attempts that it should skip. */
-export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?: AttemptInfo }> {
-  const tab = c.req.query('tab')
+export async function attemptInfo(
+  c: EdgeContext,
+  tab: string | undefined,
+): Promise<{ readonly attempts?: AttemptInfo }> {
   if (tab === undefined || !isMonitoringEnabled(c.env)) {
     return {}
   }
@@ -84,30 +110,6 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 
   const ticket = await makeTicket(c, providerInfo, tab)
   return { attempts: { ticket, rarelyWorking: listAttemptsToSkip(providerInfo.provider) } }
-}
-
-async function reportAttempt(c: EdgeContext): Promise<Response> {
-  const { nat, opened, peer } = getBody(c, AttemptReport)
-  const peerProvider = await verifyTicket(c, peer.ticket, peer.tab)
-  if (!peerProvider) {
-    return refuse(
-      c,
-      400,
-      'malformed',
-      'the ticket is invalid, has expired, or belongs to another peer',
-    )
-  }
-
-  const ownProvider = await getProviderInfo(c)
-  if (ownProvider !== undefined && isMonitoringEnabled(c.env)) {
-    // The metrics service limits the rows that each client makes it write. `payer` is the client.
-    const payer = await getPayer(c)
-    const ownEnd = { ...ownProvider, nat }
-    const peerEnd = { ...peerProvider, nat: peer.nat }
-    bufferAttempt({ ends: [ownEnd, peerEnd], opened, payer })
-  }
-
-  return c.body(null, 204)
 }
 
 // ---- tickets ------------------------------------------------------------------------------------

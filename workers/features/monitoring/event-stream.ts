@@ -2,6 +2,7 @@
 // takes a snapshot every few seconds and sends the differences, so a watcher does not keep any
 // Durable Object awake.
 
+import * as v from 'valibot'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Ban } from '../../../protocol/features/admin/blacklist/machine.ts'
 import type { NetworkHealth } from '../../../protocol/features/monitoring/health.ts'
@@ -9,6 +10,7 @@ import { STREAM_LIFETIME_MS } from '../../../protocol/features/monitoring/limits
 import { addressToLimit } from '../../core/client-address.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
+import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { ADMIN_ERRORS } from '../../routing/openapi.ts'
 import { blacklistService } from '../admin/blacklist/index.ts'
@@ -35,33 +37,31 @@ browsers then reconnect. Event ids start at 1 in each stream. The data of each e
 Callers that see only totals get \`health\` and \`refusals\`. A stream counts as a socket for \`SOCKETS_PER_ADDRESS_MAX\`.`
 
 export const eventRoutes: Routes = {
-  'GET /network/events': {
+  'GET /network/events': route({
     summary: 'Follow the changes of a network as server-sent events',
     access: 'viewerIfClosed',
     description: EVENTS_DESCRIPTION,
-    query: { network: s.networkName },
-    responses: { 200: { description: 'The stream', content: { 'text/event-stream': s.text() } } },
+    query: { network: s.network },
+    responses: { 200: { description: 'The stream', content: { 'text/event-stream': v.string() } } },
     errors: ADMIN_ERRORS,
-    handler: networkEvents,
-  },
-}
+    async handler(c) {
+      const visibility = await findVisibility(c)
+      if (visibility instanceof Response) {
+        return visibility
+      }
 
-async function networkEvents(c: EdgeContext): Promise<Response> {
-  const visibility = await findVisibility(c)
-  if (visibility instanceof Response) {
-    return visibility
-  }
+      const admission = admitStream(c)
+      if (admission.kind === 'refused') {
+        const message = 'too many event streams from this address; try again later'
+        return refuse(c, 429, 'rate-limited', message, { retryAfterMs: admission.retryAfterMs })
+      }
 
-  const admission = admitStream(c)
-  if (admission.kind === 'refused') {
-    const message = 'too many event streams from this address; try again later'
-    return refuse(c, 429, 'rate-limited', message, { retryAfterMs: admission.retryAfterMs })
-  }
-
-  return c.body(createEventStream({ c, visibility }, admission.release), 200, {
-    'Content-Type': 'text/event-stream; charset=utf-8',
-    'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
-  })
+      return c.body(createEventStream({ c, visibility }, admission.release), 200, {
+        'Content-Type': 'text/event-stream; charset=utf-8',
+        'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
+      })
+    },
+  }),
 }
 
 /** Returns a stream that polls for changes only while the client is reading. */

@@ -1,8 +1,10 @@
 // The monitoring feature: health, topology and metrics. It depends on the mail, DHT and blacklist
 // features, whose data it includes.
 
+import * as v from 'valibot'
 import { REPORT_SETTING } from '../../../protocol/core/edge/report-period.ts'
-import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import type { EdgeFeature } from '../../core/feature.ts'
+import type { Json, RouteContext } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { attemptInfo, attemptRoutes, attemptsField } from './attempts.ts'
 import { eventRoutes } from './event-stream.ts'
@@ -14,6 +16,20 @@ import { getVerdict } from './shared-reads.ts'
 import { topologyRoutes } from './topology.ts'
 
 export { raiseAlert, reportPeriodMs } from './isolate-report.ts'
+
+// What this feature adds to GET /v1/bootstrap.
+const query = { tab: s.described('The connection id of the caller', v.optional(v.string())) }
+const Fields = v.object({
+  reportEveryMs: s.described(
+    'How often clients should report their links, or 0 to disable reports',
+    s.ms,
+  ),
+  traceSample: s.described(
+    'The fraction of messages in rooms that clients should trace',
+    s.decimal,
+  ),
+  attempts: attemptsField,
+})
 
 export const monitoring: EdgeFeature = {
   name: 'monitoring',
@@ -27,24 +43,15 @@ export const monitoring: EdgeFeature = {
   },
   verdict: getVerdict,
   onResponse: countExchange,
-  metrics: (c, page, networks) => writeNetworkGauges(c as EdgeContext, page, networks),
+  metrics: writeNetworkGauges,
   bootstrap: {
-    query: { tab: s.described('The connection id of the caller', s.text()) },
-    fields: {
-      reportEveryMs: s.described(
-        'How often clients should report their links, or 0 to disable reports',
-        s.ms,
-      ),
-      traceSample: s.described(
-        'The fraction of messages in rooms that clients should trace',
-        s.decimal,
-      ),
-      attempts: attemptsField,
-    },
-    async answer(c) {
+    query,
+    fields: Fields.entries,
+    async answer(c: RouteContext<{ query: typeof query }>): Promise<Json<typeof Fields>> {
       const { TRACE_COLLECTOR, TRACE_SAMPLE } = c.get('settings')
       const traceSample = TRACE_COLLECTOR === '' ? 0 : TRACE_SAMPLE
-      return { reportEveryMs: reportPeriodMs(c.env), traceSample, ...(await attemptInfo(c)) }
+      const { attempts } = await attemptInfo(c, c.req.valid('query').tab)
+      return { reportEveryMs: reportPeriodMs(c.env), traceSample, attempts }
     },
   },
 }

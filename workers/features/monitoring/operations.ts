@@ -1,10 +1,12 @@
 // Routes for operators: the metrics and alerts of the whole deployment, and a test of the webhook.
 
+import * as v from 'valibot'
 import { secret } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { GOAL_STATES } from '../../../protocol/features/monitoring/goals.ts'
 import { RANGES, type RangeName } from '../../../protocol/features/monitoring/limits.ts'
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
-import type { EdgeContext, Routes } from '../../core/feature.ts'
+import type { Routes } from '../../core/feature.ts'
+import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { flushMetrics } from './isolate-report.ts'
 
@@ -26,7 +28,7 @@ export const ALERT_URL = secret(
   },
 )
 
-const nullableNumber = s.nullable(s.decimal)
+const nullableNumber = v.nullable(s.decimal)
 const rates = {
   requests: s.described('Estimated, because sparse successful requests are sampled', s.count),
   errors: s.described(
@@ -43,88 +45,94 @@ const rates = {
     nullableNumber,
   ),
 }
-const causes = s.list(s.object({ name: s.text(), count: s.count }))
+const causes = v.array(v.object({ name: v.string(), count: s.count }))
 
-const DeploymentMetrics = s.object(
-  {
-    stepMs: s.ms,
-    estimated: s.described(
-      'The fields of `points` and `regions` that are estimates, as are the goals that use them',
-      s.list(s.text()),
-    ),
-    points: s.list(
-      s.object({
-        atMs: s.ms,
-        ...rates,
-        refused: s.count,
-        clients: s.described(
-          'Estimated number of clients in rooms, or the current number if the step is not over yet',
-          s.decimal,
-        ),
-        joins: s.described('New sockets', s.count),
-        linkRttMs: s.described('p95 round-trip time of links', nullableNumber),
-        direct: s.described('The fraction of links that are direct', nullableNumber),
-      }),
-    ),
-    goals: s.list(
-      s.object({
-        name: s.text(),
-        goal: s.text(),
-        value: s.text(),
-        state: s.oneOf(GOAL_STATES),
-        advice: s.text(),
-        isAlarming: s.flag,
-      }),
-    ),
-    regions: s.list(s.object({ region: s.text(), ...rates })),
-    pairs: s.list(
-      s.object({
-        regions: s.list(s.text()),
-        rttMs: s.described('p95 round-trip time of links', nullableNumber),
-        samples: s.count,
-      }),
-    ),
-    paths: s.list(
-      s.object({
-        path: s.text(),
-        share: nullableNumber,
-        meanSeconds: s.described('Mean time that a link stays on this path', nullableNumber),
-      }),
-    ),
-    failedRoutes: causes,
-    failedClasses: causes,
-    refusals: causes,
-    clientErrors: causes,
-    hasWebhook: s.flag,
-    alerts: s.described(
-      'All recent alerts regardless of the range, newest first',
-      s.list(
-        s.object({
-          name: s.text(),
-          text: s.text(),
-          sinceMs: s.ms,
-          endedAtMs: s.nullable(s.ms),
-          isSent: s.flag,
-        }),
+const DeploymentMetrics = s.titled('DeploymentMetrics', {
+  stepMs: s.ms,
+  estimated: s.described(
+    'The fields of `points` and `regions` that are estimates, as are the goals that use them',
+    v.array(v.string()),
+  ),
+  points: v.array(
+    v.object({
+      atMs: s.ms,
+      ...rates,
+      refused: s.count,
+      clients: s.described(
+        'Estimated number of clients in rooms, or the current number if the step is not over yet',
+        s.decimal,
       ),
+      joins: s.described('New sockets', s.count),
+      linkRttMs: s.described('p95 round-trip time of links', nullableNumber),
+      direct: s.described('The fraction of links that are direct', nullableNumber),
+    }),
+  ),
+  goals: v.array(
+    v.object({
+      name: v.string(),
+      goal: v.string(),
+      value: v.string(),
+      state: v.picklist(GOAL_STATES),
+      advice: v.string(),
+      isAlarming: v.boolean(),
+    }),
+  ),
+  regions: v.array(v.object({ region: v.string(), ...rates })),
+  pairs: v.array(
+    v.object({
+      regions: v.array(v.string()),
+      rttMs: s.described('p95 round-trip time of links', nullableNumber),
+      samples: s.count,
+    }),
+  ),
+  paths: v.array(
+    v.object({
+      path: v.string(),
+      share: nullableNumber,
+      meanSeconds: s.described('Mean time that a link stays on this path', nullableNumber),
+    }),
+  ),
+  failedRoutes: causes,
+  failedClasses: causes,
+  refusals: causes,
+  clientErrors: causes,
+  hasWebhook: v.boolean(),
+  alerts: s.described(
+    'All recent alerts regardless of the range, newest first',
+    v.array(
+      v.object({
+        name: v.string(),
+        text: v.string(),
+        sinceMs: s.ms,
+        endedAtMs: v.nullable(s.ms),
+        isSent: v.boolean(),
+      }),
     ),
-  },
-  'DeploymentMetrics',
-)
+  ),
+})
 
 export const operationRoutes: Routes = {
-  'GET /network/metrics': {
+  'GET /network/metrics': route({
     summary: 'The metrics and alerts of the whole deployment',
     access: 'viewer',
     priority: 'critical',
     query: {
-      range: s.described('Default: hour', s.oneOf(Object.keys(RANGES))),
-      until: s.described('The end of the range, in ms since 1970. Default: now', s.count),
+      range: v.optional(v.picklist(Object.keys(RANGES) as RangeName[]), 'hour'),
+      until: s.described(
+        'The end of the range, in ms since 1970. Default: now',
+        v.optional(s.count),
+      ),
     },
     responses: { 200: s.json('A metric is null if it has no samples', DeploymentMetrics) },
-    handler: deploymentMetrics,
-  },
-  'POST /network/alerts/test': {
+    async handler(c) {
+      const { range, until } = c.req.valid('query')
+      // Send this isolate's pending counts first, so that the answer includes them.
+      await flushMetrics(c.env, 'edge')
+
+      return c.json(await metricsService(c.env).deployment(range, until))
+    },
+  }),
+  'POST /network/alerts/test': route({
     summary: 'Raise an alert that ends after ten seconds',
     access: 'admin',
     responses: { 204: { description: 'The alert was raised' } },
@@ -132,20 +140,5 @@ export const operationRoutes: Routes = {
       await metricsService(c.env).raiseAlert(TEST_ALERT)
       return c.body(null, 204)
     },
-  },
-}
-
-async function deploymentMetrics(c: EdgeContext): Promise<Response> {
-  const { range = 'hour', until } = c.req.query()
-  // Send this isolate's pending counts first, so that the answer includes them.
-  await flushMetrics(c.env, 'edge')
-
-  const untilMs = until ? Number(until) : undefined
-  const service = metricsService(c.env)
-  const view: s.TypeOf<typeof DeploymentMetrics> = await service.deployment(
-    range as RangeName,
-    untilMs,
-  )
-
-  return c.json(view)
+  }),
 }

@@ -1,6 +1,7 @@
 // The routes that return a network's topology and the details of a single peer, and the rules for
 // who may see them.
 
+import * as v from 'valibot'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { PEER_STATUSES } from '../../../protocol/features/monitoring/room-detail.ts'
 import { metricsService } from '../../../protocol/features/monitoring/service.ts'
@@ -13,6 +14,7 @@ import {
 import { readBearer } from '../../core/access/credentials.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
+import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { ADMIN_ERRORS } from '../../routing/openapi.ts'
 import { Ban, blacklistService } from '../admin/blacklist/index.ts'
@@ -75,26 +77,25 @@ async function authorizeUserIds(c: EdgeContext): Promise<boolean> {
 const TOPOLOGY_PEERS_MAX = 2_000
 const TOPOLOGY_PEERS_DEFAULT = 500
 
-const linkPath = s.oneOf(['direct', 'relay'])
+const linkPath = v.picklist(['direct', 'relay'])
 const NATIVE_DESCRIPTION = "True if all of the peer's cryptography uses native implementations"
 
 const peerFacts = {
-  userId: s.optional(
-    s.described('The user of the peer, on a closed edge. It requires the ADMIN_TOKEN', s.text()),
+  userId: s.described(
+    'The user of the peer, on a closed edge. It requires the ADMIN_TOKEN',
+    v.optional(v.string()),
   ),
-  status: s.optional(s.oneOf(PEER_STATUSES)),
-  queueDepth: s.optional(
-    s.described('Messages that wait to be sent, by priority', s.perPriority(s.count)),
+  status: v.optional(v.picklist(PEER_STATUSES)),
+  queueDepth: s.described(
+    'Messages that wait to be sent, by priority',
+    v.optional(s.countByPriority),
   ),
-  traffic: s.optional(
-    s.described(
-      'Lower bounds, as of the last report: messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`. A voter also has `ballots` and `votes`, and a proposer `decisions` and `decisionMs`',
-      s.record(s.count),
-    ),
+  traffic: s.described(
+    'Lower bounds, as of the last report: messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`. A voter also has `ballots` and `votes`, and a proposer `decisions` and `decisionMs`',
+    v.optional(v.record(v.string(), s.count)),
   ),
 }
-const optionalMeasurement = (description: string) =>
-  s.optional(s.described<s.Schema<number | undefined>>(description, s.decimal))
+const optionalMeasurement = (description: string) => s.described(description, v.optional(s.decimal))
 const linkQuality = {
   jitterMs: optionalMeasurement('Variation of the round-trip time on a direct path'),
   loss: optionalMeasurement('Fraction of overdue responses on a direct path'),
@@ -102,98 +103,127 @@ const linkQuality = {
   reliability: optionalMeasurement('Fraction of recent messages that were acknowledged in time'),
 }
 
-const Topology = s.object(
-  {
-    network: s.networkName,
-    atMs: s.ms,
-    truncated: s.described('True if some peers or links were omitted', s.flag),
-    restricted: s.optional(
-      s.described('Set if the lists are empty because they require the ADMIN_TOKEN', s.only(true)),
-    ),
-    userIdsHidden: s.optional(
-      s.described(
-        'Set if user ids were omitted because they require the ADMIN_TOKEN',
-        s.only(true),
-      ),
-    ),
-    peers: s.list(
-      s.object({
-        id: s.peerId,
-        ...peerFacts,
-        region,
-        rooms: s.described('The ids of the rooms that the peer is in', s.list(s.count)),
-        sinceMs: s.ms,
-        native: s.optional(s.described(NATIVE_DESCRIPTION, s.flag)),
-      }),
-    ),
-    rooms: s.list(
-      s.object({
-        id: s.described('The index of the room in this list', s.count),
-        name: s.text(),
-        members: s.described('Number of members, including those that are not listed', s.count),
-        region: s.described('The most common region among the members', region),
-      }),
-    ),
-    links: s.list(
-      s.object({
-        a: s.described('The index of one end in `peers`', s.count),
-        b: s.described('The index of the other end in `peers`', s.count),
-        path: linkPath,
-        rttMs,
-        ...linkQuality,
-        oneSided: s.optional(s.described('Only one end reported the link', s.only(true))),
-      }),
-    ),
-  },
-  'NetworkTopology',
-)
+const Topology = s.titled('NetworkTopology', {
+  network: s.networkName,
+  atMs: s.ms,
+  truncated: s.described('True if some peers or links were omitted', v.boolean()),
+  restricted: s.described(
+    'Set if the lists are empty because they require the ADMIN_TOKEN',
+    v.optional(v.literal(true)),
+  ),
+  userIdsHidden: s.described(
+    'Set if user ids were omitted because they require the ADMIN_TOKEN',
+    v.optional(v.literal(true)),
+  ),
+  peers: v.array(
+    v.object({
+      id: s.peerId,
+      ...peerFacts,
+      region,
+      rooms: s.described('The ids of the rooms that the peer is in', v.array(s.count)),
+      sinceMs: s.ms,
+      native: s.described(NATIVE_DESCRIPTION, v.optional(v.boolean())),
+    }),
+  ),
+  rooms: v.array(
+    v.object({
+      id: s.described('The index of the room in this list', s.count),
+      name: v.string(),
+      members: s.described('Number of members, including those that are not listed', s.count),
+      region: s.described('The most common region among the members', region),
+    }),
+  ),
+  links: v.array(
+    v.object({
+      a: s.described('The index of one end in `peers`', s.count),
+      b: s.described('The index of the other end in `peers`', s.count),
+      path: linkPath,
+      rttMs,
+      ...linkQuality,
+      oneSided: s.described('Only one end reported the link', v.optional(v.literal(true))),
+    }),
+  ),
+})
 
-const Peer = s.object(
-  {
-    network: s.networkName,
-    id: s.peerId,
-    ...peerFacts,
-    seenAtMs: s.nullable(
-      s.described('When a room last reported the peer, or null if none has recently', s.ms),
-    ),
-    region,
-    native: s.nullable(s.described(NATIVE_DESCRIPTION, s.flag)),
-    rooms: s.list(s.object({ name: s.text(), sinceMs: s.ms })),
-    links: s.list(
-      s.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: s.flag }),
-    ),
-    blacklisted: s.nullable(Ban),
-  },
-  'NetworkPeer',
-)
+const Peer = s.titled('NetworkPeer', {
+  network: s.networkName,
+  id: s.peerId,
+  ...peerFacts,
+  seenAtMs: s.described(
+    'When a room last reported the peer, or null if none has recently',
+    v.nullable(s.ms),
+  ),
+  region,
+  native: s.described(NATIVE_DESCRIPTION, v.nullable(v.boolean())),
+  rooms: v.array(v.object({ name: v.string(), sinceMs: s.ms })),
+  links: v.array(
+    v.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: v.boolean() }),
+  ),
+  blacklisted: v.nullable(Ban),
+})
 
 export const topologyRoutes: Routes = {
-  'GET /network/topology': {
+  'GET /network/topology': route({
     summary: 'Peers, rooms and links of a network, up to a limit',
     access: 'viewerIfClosed',
     description: WHO_SEES,
     query: {
-      network: s.networkName,
+      network: s.network,
       limit: s.described(
         'Maximum number of peers. A larger network is sampled',
-        s.integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS_DEFAULT }),
+        v.optional(s.integer(1, TOPOLOGY_PEERS_MAX), TOPOLOGY_PEERS_DEFAULT),
       ),
     },
     responses: { 200: s.json('The topology according to the latest reports', Topology) },
     errors: ADMIN_ERRORS,
-    handler: networkTopology,
-  },
-  'GET /network/peer/:id': {
+    async handler(c) {
+      const network = c.get('network')
+      const atMs = Date.now()
+
+      const visibility = await findVisibility(c)
+      if (visibility instanceof Response) {
+        return visibility
+      }
+
+      const { limit } = c.req.valid('query')
+      const topology = visibility === 'peers' ? await getCachedTopology(c, limit) : RESTRICTED
+      const body = { network, atMs, ...topology }
+
+      const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)
+      if (!hasUserIds || (await authorizeUserIds(c))) {
+        return c.json(body)
+      }
+
+      return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
+    },
+  }),
+  'GET /network/peer/:id': route({
     summary: 'The status, traffic, rooms and links of one peer',
     access: 'viewer',
     path: { id: s.peerId },
-    query: { network: s.networkName },
+    query: { network: s.network },
     responses: {
       200: s.json('The peer according to the latest reports, and its blacklist entry', Peer),
     },
     errors: { 404: ['no-such-peer'] },
-    handler: networkPeer,
-  },
+    async handler(c) {
+      const network = c.get('network')
+      const { id } = c.req.valid('param')
+      const peer = parsePeerId(id)
+      const [reported, blacklisted = null] = await Promise.all([
+        metricsService(c.env).peer(network, id),
+        blacklistService(c, network).findBan(peer),
+      ])
+
+      const isReported = reported.status !== undefined
+      if (!isReported && blacklisted === null) {
+        return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
+      }
+
+      const body = { network, id, ...reported, blacklisted }
+      return c.json((await authorizeUserIds(c)) ? body : withoutUserId(body))
+    },
+  }),
 }
 
 /** The response for callers that may see only totals. */
@@ -205,50 +235,14 @@ const RESTRICTED = {
   links: [],
 } as const
 
-async function networkTopology(c: EdgeContext): Promise<Response> {
-  const network = c.get('network')
-  const atMs = Date.now()
-
-  const visibility = await findVisibility(c)
-  if (visibility instanceof Response) {
-    return visibility
-  }
-
-  const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS_DEFAULT)
-  const topology = visibility === 'peers' ? await getCachedTopology(c, limit) : RESTRICTED
-  const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
-
-  const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)
-  if (!hasUserIds || (await authorizeUserIds(c))) {
-    return c.json(body)
-  }
-
-  return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
-}
-
-const withoutUserId = (peer: object) => ({ ...peer, userId: undefined })
+const withoutUserId = <Facts extends { userId?: string | undefined }>({
+  userId: _,
+  ...facts
+}: Facts) => facts
 
 export function getCachedTopology(c: EdgeContext, limit: number) {
   const network = c.get('network')
   return getCached(c, `topology/${limit}/${network}`, () =>
     metricsService(c.env).topology(network, limit),
   )
-}
-
-async function networkPeer(c: EdgeContext): Promise<Response> {
-  const network = c.get('network')
-  const id = c.req.param('id') ?? ''
-  const peer = parsePeerId(id)
-  const [reported, blacklisted = null] = await Promise.all([
-    metricsService(c.env).peer(network, id),
-    blacklistService(c, network).findBan(peer),
-  ])
-
-  const isReported = reported.status !== undefined
-  if (!isReported && blacklisted === null) {
-    return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
-  }
-
-  const body: s.TypeOf<typeof Peer> = { network, id, ...reported, blacklisted }
-  return c.json((await authorizeUserIds(c)) ? body : withoutUserId(body))
 }

@@ -1,5 +1,6 @@
 // Gives a user the key of a room's document, and has the key rotated when that user's access ends.
 
+import * as v from 'valibot'
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
@@ -10,9 +11,9 @@ import type { RevocationCause } from '../../../protocol/features/server/key-hold
 import type { EdgeContext, EdgeFeature, Route } from '../../core/feature.ts'
 import { getPayer } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
+import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { checkAccess } from '../../routing/route-access.ts'
-import { getBody } from '../../routing/validation.ts'
 import { reportRoomDenial } from '../documents/index.ts'
 import { invalidateCachedUser, type Revocation } from '../users/index.ts'
 import { runJob } from './jobs.ts'
@@ -20,22 +21,22 @@ import { runJob } from './jobs.ts'
 const Hash = s.base64urlBytes(SIZES.hash)
 
 /** These name a key without revealing it. The generation changes with each rotation. */
-const KEY_NAME_FIELDS = { generation: Hash, role: s.oneOf(GROUP_ROLES) }
+const KEY_NAME_FIELDS = { generation: Hash, role: v.picklist(GROUP_ROLES) }
 
 /**
  * `denied` names the client's previous key, if the document has refused it. That lets the backend
  * notice when the key that it hands out is out of date.
  */
-const KeyRequest = s.object({ denied: s.optional(s.object(KEY_NAME_FIELDS)) })
+const KeyRequest = s.strictObject({ denied: v.optional(s.strictObject(KEY_NAME_FIELDS)) })
 
 /** `id` is the document's, and `seed` is the secret that all users with this role share. */
-const KeyResponse = s.object({ ...KEY_NAME_FIELDS, id: Hash, seed: Hash })
+const KeyResponse = v.object({ ...KEY_NAME_FIELDS, id: Hash, seed: Hash })
 
-export const roomKeyRoute: Route = {
+export const roomKeyRoute: Route = route({
   summary: "Get the key of a room's document, for the role that the user has in the room",
   access: { right: 'join' },
   path: { room: s.roomName },
-  query: { network: s.networkName },
+  query: { network: s.network },
   body: s.json('The key that the edge has just denied, if any', KeyRequest),
   responses: { 200: s.json('The key', KeyResponse) },
   errors: {
@@ -44,9 +45,39 @@ export const roomKeyRoute: Route = {
     429: ['rate-limited'],
     503: ['edge-busy'],
   },
-  onDenied: (c) => reportRoomDenial(c, c.req.param('room')),
-  handler: grantKey,
-}
+  onDenied: (c) => reportRoomDenial(c, c.req.valid('param').room),
+  async handler(c) {
+    const { room } = c.req.valid('param')
+    const lease = c.get('lease')
+    if (lease === undefined) {
+      const message = 'an open edge has no keys, because anyone could ask for them'
+      return refuse(c, 403, 'open-edge', message)
+    }
+
+    // Every token may join an internal room, so its key would protect nothing.
+    if (isReservedName(room)) {
+      return refuse(c, 400, 'bad-name', 'an internal room has no document')
+    }
+
+    // This is a bit mask of the rights that the token does not give.
+    const withheldRights = lease.denied
+    const maySend = (withheldRights & DENIED.send) === 0
+    const role = maySend ? 'write' : 'read'
+
+    const { denied } = c.req.valid('json')
+    const payer = await getPayer(c)
+
+    let key: RoomKey
+    try {
+      key = await runJob(c, 'grantRoomKey', { room, userId: c.get('userId'), role, denied, payer })
+    } catch (error) {
+      return refuseFailure(c, error)
+    }
+
+    const refusal = await checkAccessAgain(c, withheldRights)
+    return refusal ?? c.json(key)
+  },
+})
 
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, revocation) {
@@ -82,38 +113,6 @@ function findCause(revocation: Revocation): RevocationCause {
     case 'user-erased':
       return 'by-server'
   }
-}
-
-async function grantKey(c: EdgeContext): Promise<Response> {
-  const room = c.req.param('room') ?? ''
-  const lease = c.get('lease')
-  if (lease === undefined) {
-    const message = 'an open edge has no keys, because anyone could ask for them'
-    return refuse(c, 403, 'open-edge', message)
-  }
-
-  // Every token may join an internal room, so its key would protect nothing.
-  if (isReservedName(room)) {
-    return refuse(c, 400, 'bad-name', 'an internal room has no document')
-  }
-
-  // This is a bit mask of the rights that the token does not give.
-  const withheldRights = lease.denied
-  const maySend = (withheldRights & DENIED.send) === 0
-  const role = maySend ? 'write' : 'read'
-
-  const { denied } = getBody(c, KeyRequest)
-  const payer = await getPayer(c)
-
-  let key: RoomKey
-  try {
-    key = await runJob(c, 'grantRoomKey', { room, userId: c.get('userId'), role, denied, payer })
-  } catch (error) {
-    return refuseFailure(c, error)
-  }
-
-  const refusal = await checkAccessAgain(c, withheldRights)
-  return refusal ?? c.json(key)
 }
 
 /**

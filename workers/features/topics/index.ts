@@ -2,6 +2,7 @@
 // subscriber just as it admits a room member, and then finds a relay object with spare capacity.
 // Operators can also list the largest topics, as their roots last reported them.
 
+import * as v from 'valibot'
 import type { TopicRelay } from '../../../durable-objects/features/topics/index.ts'
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
@@ -19,8 +20,9 @@ import {
 } from '../../../protocol/features/topics/address.ts'
 import type { Redirect } from '../../../protocol/features/topics/relay/tree.ts'
 import type { NewSubscriber } from '../../../protocol/features/topics/relay/types.ts'
-import { TOPICS_LISTED_MAX } from '../../../protocol/features/topics/summary.ts'
+import { TOPICS_LISTED_MAX, type TopicSummary } from '../../../protocol/features/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, Route, Stub } from '../../core/feature.ts'
+import { type RouteContext, route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
 import { socketRequest, socketRoute } from '../../core/sockets.ts'
 import { getRequestRegion } from '../../routing/region.ts'
@@ -29,61 +31,57 @@ interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<Stub<TopicRelay>>
 }
 
+const TOPIC_NAME_FORM = new RegExp(`^(?!waypost/)${s.ROOM_NAME_FORM.source}`, 'u')
+
 /**
  * The topic's path parameter is called `room`, because the `rooms` list in a token also controls
  * access to topics.
  */
 const subscribePath = {
-  room: s.described('The name of the topic: any text on one line', {
-    ...s.roomName,
-    pattern: `^(?!waypost/)${s.roomName.pattern}`,
-    $comment: 'a name on one line that does not begin with waypost/',
-  }),
-}
-const subscribeQuery = {
-  network: s.networkName,
-  tag: s.described(
-    'Derived from the password, if the topic has one',
-    s.text({ pattern: TAG_PATTERN }),
+  room: s.described(
+    'The name of the topic: any text on one line',
+    s.name(TOPIC_NAME_FORM, 'on one line that does not begin with waypost/'),
   ),
 }
+const subscribeQuery = {
+  network: s.network,
+  tag: s.described(
+    'Derived from the password, if the topic has one',
+    v.optional(v.pipe(v.string(), v.regex(new RegExp(TAG_PATTERN)))),
+  ),
+}
+type TopicContext = RouteContext<{ path: typeof subscribePath; query: typeof subscribeQuery }>
 
-const Topic = s.object(
-  {
-    name: s.text(),
-    hasPassword: s.flag,
-    size: s.described('Subscribers', s.count),
-    messagesPerSecond: s.described('Estimated rate between the last two reports', {
-      type: 'number',
-      minimum: 0,
-    }),
-    objects: s.described('Relay objects', s.count),
-    regions: s.described(
-      'Regions that have their own relay object, not counting the root',
-      s.list(s.text()),
-    ),
-    reportedAtMs: s.described('Time of the last report. Idle topics do not report', s.ms),
-  },
-  'Topic',
-)
+const Topic = s.titled('Topic', {
+  name: v.string(),
+  hasPassword: v.boolean(),
+  size: s.described('Subscribers', s.count),
+  messagesPerSecond: s.described('Estimated rate between the last two reports', s.decimal),
+  objects: s.described('Relay objects', s.count),
+  regions: s.described(
+    'Regions that have their own relay object, not counting the root',
+    v.array(v.string()),
+  ),
+  reportedAtMs: s.described('Time of the last report. Idle topics do not report', s.ms),
+})
 
-const topicListRoute: Route = {
+const topicListRoute: Route = route({
   summary: "List a network's topics with their size, message rate and topology",
   access: 'viewer',
-  query: { network: s.networkName },
+  query: { network: s.network },
   responses: {
     200: s.json(
       `The ${TOPICS_LISTED_MAX} largest`,
-      s.object({ atMs: s.ms, total: s.count, topics: s.list(Topic) }),
+      v.object({ atMs: s.ms, total: s.count, topics: v.array(Topic) }),
     ),
   },
   async handler(c) {
     const service = serviceClient<SourceService>(c.env, METRICS_SERVICE)
     const { details, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
 
-    return c.json({ atMs: Date.now(), total, topics: details })
+    return c.json({ atMs: Date.now(), total, topics: details as TopicSummary[] })
   },
-}
+})
 
 export const topics: EdgeFeature = {
   name: 'topics',
@@ -115,11 +113,11 @@ const nodeCache = new BoundedMap<string, { readonly node: string; readonly until
  */
 const NODE_CACHE_MS = 5_000
 
-function readTopic(c: EdgeContext): TopicAddress {
+function readTopic(c: TopicContext): TopicAddress {
   return {
     network: c.get('network'),
-    name: c.req.param('room') ?? '',
-    tag: c.req.query('tag') ?? '',
+    name: c.req.valid('param').room,
+    tag: c.req.valid('query').tag ?? '',
   }
 }
 
@@ -135,8 +133,8 @@ function getRelay(c: EdgeContext, topic: TopicAddress, node: string): Stub<Topic
  * `socketRoute` also adds a route at which a subscriber renews its lease. That request must reach
  * the object with the socket, whose node begins the lease's id.
  */
-function findRelayOfLease(c: EdgeContext): Stub<TopicRelay> | undefined {
-  const [node = ''] = (c.req.query('lease') ?? '').split(':')
+function findRelayOfLease(c: TopicContext, leaseId: string): Stub<TopicRelay> | undefined {
+  const [node = ''] = leaseId.split(':')
   return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
 }
 
@@ -144,7 +142,7 @@ function findRelayOfLease(c: EdgeContext): Stub<TopicRelay> | undefined {
  * By now, `socketRoute` has verified the client's `join` request. It may also have issued a new
  * admission pass for the client's next connection, which the relay object hands over.
  */
-function subscribe(c: EdgeContext): Promise<Response> {
+function subscribe(c: TopicContext): Promise<Response> {
   const join = c.get('join')
   return joinTree(c, readTopic(c), {
     peer: peerIdText(join.peer),

@@ -127,6 +127,9 @@ function mayUseReserve(entry: UserEntry | undefined): boolean {
 
 // ---- the caller ---------------------------------------------------------------------------------
 
+/** The caller needs a pass and, on an edge with access control, a token with any right. */
+export const AUTHENTICATED = {}
+
 /** Counts as earlier than every revocation. */
 const UNKNOWN_ISSUE_TIME_MS = 0
 

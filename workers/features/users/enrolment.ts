@@ -1,9 +1,11 @@
 // Enrols identities and devices in the user directory. Enrolling a new identity for a known user
 // replaces the old one. protocol/features/users/directory.ts has the rules.
 
-import { presentedDeviceKey } from '../../../protocol/core/access/device-key.ts'
+import * as v from 'valibot'
+import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type Applicant,
@@ -13,11 +15,15 @@ import {
   isRevoked,
   type UserEntry,
 } from '../../../protocol/features/users/directory.ts'
+import { NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../../protocol/features/users/limits.ts'
 import { hash } from '../../core/edge-keys.ts'
-import type { EdgeContext } from '../../core/feature.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { pay } from '../../core/payments.ts'
 import { refuse, refuseWith } from '../../core/refusal.ts'
+import { type RouteContext, route } from '../../core/route.ts'
+import * as s from '../../core/schema.ts'
 import {
+  AUTHENTICATED,
   callerId,
   callerMayReplace,
   issuedAtMs,
@@ -32,9 +38,58 @@ import {
   getDirectoryShard,
   invalidateCachedUser,
 } from './directory.ts'
+import { keys, userFields } from './lookup.ts'
 import { revokeAccess } from './revocation.ts'
 
-export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promise<Response> {
+/** The keys, the longest note and the longest list of identities take about 16 KiB as JSON. */
+const ENROLMENT_BYTES_MAX = 24 * KIB
+
+/** Data that a replacement of the identity leaves for the user's other devices, in base64url. */
+const note = v.optional(
+  v.pipe(v.string(), v.maxLength(Math.ceil((NOTE_BYTES_MAX * 4) / 3)), v.regex(/^[\w-]*$/)),
+)
+const Enrolment = s.strictObject({
+  device: s.peerId,
+  // The identities that the caller's may replace: whichever the user has, or one of those listed.
+  replaces: v.union([v.literal('any'), v.pipe(v.array(s.peerId), v.maxLength(PREVIOUS_IDS_MAX))]),
+  note,
+  keys,
+})
+
+const responses = {
+  200: s.json(
+    "The caller's entry, if it is a user",
+    v.object({ user: v.optional(v.object({ ...userFields, note })) }),
+  ),
+}
+
+export const enrolmentRoutes: Routes = {
+  'PUT /v1/users/me': route({
+    summary: "Enrol the caller's identity and device for the user that its token names",
+    access: AUTHENTICATED,
+    query: { network: s.network },
+    headers: {
+      [DEVICE_KEY_HEADER]: s.described(
+        "The secret whose SHA-256 is the device's id",
+        v.optional(s.base64urlBytes(32)),
+      ),
+    },
+    body: s.json('The device, and what it may replace', Enrolment),
+    bytesMax: ENROLMENT_BYTES_MAX,
+    responses,
+    errors: {
+      400: ['malformed'],
+      403: ['token-stale', 'device-removed', 'not-allowed'],
+      409: ['identity-conflict', 'too-many-devices'],
+    },
+    handler: (c) => enrolCaller(c, c.req.valid('json')),
+  }),
+}
+
+async function enrolCaller(
+  c: RouteContext<{ responses: typeof responses }>,
+  request: EnrolRequest,
+): Promise<Response> {
   const userId = c.get('userId')
   const id = callerId(c)
 

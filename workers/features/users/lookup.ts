@@ -7,65 +7,90 @@
 // With `withDevice`, the first two also name the user's most recently seen device. What is unknown
 // is left out of the answer.
 
+import * as v from 'valibot'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   allowedLookups,
   type UserEntry,
   type UserRecord,
 } from '../../../protocol/features/users/directory.ts'
-import type { EdgeContext } from '../../core/feature.ts'
+import { KEYS_LENGTH } from '../../../protocol/features/users/published-keys.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
+import { type Json, route } from '../../core/route.ts'
+import * as s from '../../core/schema.ts'
+import { AUTHENTICATED } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 import { findOwnerEntry, getDirectoryShard } from './directory.ts'
 
-interface Query {
-  readonly userId?: string
-  readonly peer?: PeerId
-  readonly keysOf?: PeerId
-  readonly withDevice?: '1'
-}
+export const userFields = { userId: v.string(), id: s.peerId, previousIds: v.array(s.peerId) }
+export const keys = s.described(
+  "An identity's signed public keys",
+  v.optional(v.pipe(v.string(), v.maxLength(KEYS_LENGTH), v.regex(/^[\w-]*$/))),
+)
 
-interface Answer {
-  readonly user?: UserRecord | undefined
-  /** True if the peer has enrolled with a token that names no user. */
-  readonly isGuest?: boolean
-  /** When the user replaced this peer id. A recipient refuses later mail from it. */
-  readonly replacedAtMs?: number | undefined
-  readonly deviceId?: string | undefined
-}
+const Answer = v.object({
+  user: v.optional(s.titled('User', userFields)),
+  isGuest: s.described('The peer may send mail without a user', v.optional(v.boolean())),
+  replacedAtMs: s.described('When this peer id was replaced', v.optional(s.ms)),
+  keys,
+  deviceId: v.optional(s.peerId),
+})
+type Answer = Json<typeof Answer>
 
-export async function findUser(c: EdgeContext): Promise<Response> {
-  // The route's schema has validated these. Without any, we look up a user id that nobody has.
-  const { userId = '', peer, keysOf: identity, withDevice } = c.req.query() as Query
-  const wantsDevice = withDevice !== undefined
+export const lookupRoutes: Routes = {
+  'GET /v1/users': route({
+    summary: 'Look up a user by user id, or by the peer id of a current or replaced identity',
+    access: AUTHENTICATED,
+    priority: 'normal',
+    query: {
+      network: s.network,
+      userId: v.optional(v.pipe(v.string(), v.maxLength(512))),
+      peer: v.optional(s.peerId),
+      keysOf: s.described('Return only the published keys of this identity', v.optional(s.peerId)),
+      withDevice: s.described(
+        'Also return the most recently seen device',
+        v.optional(v.literal('1')),
+      ),
+    },
+    responses: {
+      200: s.json('The user, if one has enrolled', Answer),
+    },
+    async handler(c) {
+      // Without any parameter, we look up a user id that nobody has.
+      const { userId = '', peer, keysOf: identity, withDevice } = c.req.valid('query')
+      const wantsDevice = withDevice !== undefined
 
-  // An edge without access control has no users, so every peer is a guest.
-  const access = c.get('access')
-  if (access === undefined) {
-    return c.json({ isGuest: true })
-  }
+      // An edge without access control has no users, so every peer is a guest.
+      const access = c.get('access')
+      if (access === undefined) {
+        return c.json({ isGuest: true })
+      }
 
-  const { mayLookUp, mayNameOwner } = allowedLookups(access)
-  if (!mayLookUp) {
-    // A client automatically looks up the user of every peer that it deals with, so we answer that
-    // the peer is unknown instead of returning an error.
-    if (peer !== undefined) {
-      return c.json({})
-    }
+      const { mayLookUp, mayNameOwner } = allowedLookups(access)
+      if (!mayLookUp) {
+        // A client automatically looks up the user of every peer that it deals with, so we answer
+        // that the peer is unknown instead of returning an error.
+        if (peer !== undefined) {
+          return c.json({})
+        }
 
-    const message = "looking up users needs the right 'mail', or a `userId` with a room or document"
-    return refuse(c, 403, 'not-allowed', message)
-  }
+        const message =
+          "looking up users needs the right 'mail', or a `userId` with a room or document"
+        return refuse(c, 403, 'not-allowed', message)
+      }
 
-  if (identity !== undefined) {
-    return c.json({ keys: await getDirectoryShard(c, identity).publishedKeys(identity) })
-  }
+      if (identity !== undefined) {
+        return c.json({ keys: await getDirectoryShard(c, identity).publishedKeys(identity) })
+      }
 
-  if (peer !== undefined) {
-    return c.json(await findByPeer(c, peer, { wantsDevice, mayNameOwner }))
-  }
+      if (peer !== undefined) {
+        return c.json(await findByPeer(c, peer, { wantsDevice, mayNameOwner }))
+      }
 
-  return c.json(await findByUserId(c, userId, { wantsDevice }))
+      return c.json(await findByUserId(c, userId, { wantsDevice }))
+    },
+  }),
 }
 
 async function findByUserId(

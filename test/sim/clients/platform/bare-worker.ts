@@ -24,12 +24,15 @@ export const bareWorker = (code: WorkerCode) => ({
       features: [],
       settings: code.settings(env),
     }
+    const validated = new Map<string, object>()
     const context = {
       env,
       req: {
         raw: request,
         url: request.url,
         query,
+        addValidatedData: (target: string, values: object) => validated.set(target, values),
+        valid: (target: string) => validated.get(target),
         queries: (name: string) => url.searchParams.getAll(name),
         param: () => decodeURIComponent(room ?? ''),
         header: (name: string) => request.headers.get(name) ?? undefined,

@@ -2,7 +2,7 @@
 // the hooks that refuse banned peers and report offences. docs/decisions/0003-abuse.md explains the
 // design.
 
-import { routePath } from 'hono/route'
+import * as v from 'valibot'
 import { withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
@@ -21,13 +21,14 @@ import {
 } from '../../../../protocol/features/admin/blacklist/limits.ts'
 import { OFFENCES, toOffence } from '../../../../protocol/features/admin/blacklist/offences.ts'
 import { addAuditDetails } from '../../../core/access/admin-token.ts'
-import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Routes } from '../../../core/feature.ts'
 import { logFailure } from '../../../core/metrics/log.ts'
 import { getPayer } from '../../../core/payments.ts'
 import { isUpgrade, type RequestRefusal, refuse, Unavailable } from '../../../core/refusal.ts'
+import { route } from '../../../core/route.ts'
 import * as s from '../../../core/schema.ts'
+import { getRoutePattern } from '../../../routing/metrics.ts'
 import { compatUserPeer } from '../../../routing/route-access.ts'
-import { getBody } from '../../../routing/validation.ts'
 
 // ---- enforcement --------------------------------------------------------------------------------
 
@@ -36,8 +37,6 @@ import { getBody } from '../../../routing/validation.ts'
 
 /** The HTTP status with which a route accepts a WebSocket. */
 const SWITCHING_PROTOCOLS = 101
-/** Hono matches the middleware first, so the last match is the route that handles the request. */
-const LAST_MATCHED_ROUTE = -1
 
 /** Shared by all requests of this isolate. */
 const copies = new BlacklistCache()
@@ -97,7 +96,7 @@ function mustRefresh(c: EdgeContext, copy: BlacklistCopy, peer: Uint8Array): boo
 
 /** Returns true if the peer will be checked against the blacklist again, whatever we decide now. */
 function isCheckedLater(c: EdgeContext): boolean {
-  const path = routePath(c, LAST_MATCHED_ROUTE)
+  const path = getRoutePattern(c)
 
   // The Durable Object behind a Waypost socket checks each peer that connects.
   if (isUpgrade(c.req.raw)) {
@@ -167,137 +166,127 @@ const BAN_BODY_BYTES_MAX = 4 * KIB
 const BAN_RETRY_MS = 1_000
 
 const REASONS = ['admin', ...OFFENCES] as const
-const reason = s.oneOf(REASONS)
-const note = s.text({ maxLength: BAN_NOTE_LENGTH_MAX })
-const untilMs = s.nullable(
-  s.described(
-    'When the ban ends, or null if it lasts until an administrator removes it',
-    s.integer({ minimum: 0, maximum: BAN_UNTIL_MS_MAX }),
-  ),
+const reason = v.picklist(REASONS)
+const note = v.pipe(v.string(), v.maxLength(BAN_NOTE_LENGTH_MAX))
+const untilMs = s.described(
+  'When the ban ends, or null if it lasts until an administrator removes it',
+  v.nullable(s.integer(0, BAN_UNTIL_MS_MAX)),
 )
 
-export const Ban = s.object(
-  {
-    id: s.peerId,
-    reason,
-    source: s.oneOf(['automatic', 'admin']),
-    sinceMs: s.ms,
-    untilMs,
-    offences: s.object(
-      Object.fromEntries(OFFENCES.map((offence) => [offence, s.optional(s.count)])),
-    ),
-    note: s.optional(note),
-  },
-  'Listing',
-)
+export const Ban = s.titled('Listing', {
+  id: s.peerId,
+  reason,
+  source: v.picklist(['automatic', 'admin']),
+  sinceMs: s.ms,
+  untilMs,
+  offences: v.object(v.entriesFromList(OFFENCES, v.optional(s.count))),
+  note: v.optional(note),
+})
 
-const NewBan = s.object({
-  network: s.optional(s.networkName),
-  id: s.optional(s.peerId),
-  compatUser: s.optional(
-    s.described('The `userId` of a third-party client, as an alternative to `id`', s.text()),
+const NewBan = s.strictObject({
+  network: v.optional(s.networkName),
+  id: v.optional(s.peerId),
+  compatUser: s.described(
+    'The `userId` of a third-party client, as an alternative to `id`',
+    v.optional(v.string()),
   ),
   reason,
-  untilMs: s.optional(untilMs),
-  note: s.optional(note),
+  untilMs: v.exactOptional(untilMs),
+  note: v.exactOptional(note),
 })
 
 const admin = { priority: 'critical', access: 'admin' } as const
-const query = { network: s.networkName }
+const query = { network: s.network }
+
+const routes: Routes = {
+  'GET /network/blacklist': route({
+    ...admin,
+    summary: 'Show the blacklist of a network',
+    query,
+    responses: {
+      200: s.json(
+        'The current bans, newest first',
+        s.titled('Blacklist', { network: s.networkName, entries: v.array(Ban) }),
+      ),
+    },
+    async handler(c) {
+      const network = c.get('network')
+      const bans = await blacklistService(c, network).listBans()
+      const entries = bans.toSorted((a, b) => b.sinceMs - a.sinceMs)
+
+      return c.json({ network, entries })
+    },
+  }),
+  'POST /network/blacklist': route({
+    ...admin,
+    summary: 'Blacklist a peer',
+    query,
+    body: s.json('The peer to ban, the reason, and when the ban ends', NewBan),
+    bytesMax: BAN_BODY_BYTES_MAX,
+    responses: { 201: s.json('The peer is banned', Ban) },
+    errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
+    async handler(c) {
+      const body = c.req.valid('json')
+      const { network = c.get('network'), id, compatUser, ...fields } = body
+      const details = { untilMs: null, ...fields }
+
+      if (network !== (c.req.valid('query').network ?? network)) {
+        return refuse(c, 400, 'malformed', 'the query and the body name different networks')
+      }
+
+      const namesOnePeer = (id === undefined) !== (compatUser === undefined)
+      if (!namesOnePeer) {
+        return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
+      }
+
+      if (details.untilMs !== null && details.untilMs <= Date.now()) {
+        return refuse(c, 400, 'malformed', 'body.untilMs must be a time in the future')
+      }
+
+      const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
+      addAuditDetails(c, { network, id: peerIdText(peer), ...details })
+
+      const ban = await blacklistService(c, network).ban(peer, details)
+      if (ban === undefined) {
+        return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
+      }
+
+      const announcing = blacklistService(c, network).announceBan(peer)
+      const [failures] = await Promise.all([announcing, refreshList(c, network)])
+      if (failures > 0) {
+        const message = `the ban is stored, but ${failures} of the peer's objects have not confirmed it`
+        throw new Unavailable(message, BAN_RETRY_MS)
+      }
+
+      return c.json(ban, 201)
+    },
+  }),
+  'DELETE /network/blacklist/:id': route({
+    ...admin,
+    summary: 'Remove a peer from the blacklist',
+    path: { id: s.peerId },
+    query,
+    responses: { 204: { description: 'The ban was lifted' } },
+    errors: { 404: ['no-such-listing'] },
+    async handler(c) {
+      const network = c.get('network')
+      const peer = parsePeerId(c.req.valid('param').id)
+      const wasBanned = await blacklistService(c, network).unban(peer)
+      await refreshList(c, network)
+
+      if (!wasBanned) {
+        return refuse(c, 404, 'no-such-listing', 'this peer is not listed')
+      }
+
+      return c.body(null, 204)
+    },
+  }),
+}
 
 export const blacklist: EdgeFeature = {
   name: 'blacklist',
   checkBan,
   reportOffence,
   pardon: (c, peer) => waitBriefly(c, pardon(c, peer)),
-  routes: {
-    'GET /network/blacklist': {
-      ...admin,
-      summary: 'Show the blacklist of a network',
-      query,
-      responses: {
-        200: s.json(
-          'The current bans, newest first',
-          s.object({ network: s.networkName, entries: s.list(Ban) }, 'Blacklist'),
-        ),
-      },
-      handler: showBlacklist,
-    },
-    'POST /network/blacklist': {
-      ...admin,
-      summary: 'Blacklist a peer',
-      query,
-      body: s.json('The peer to ban, the reason, and when the ban ends', NewBan),
-      bytesMax: BAN_BODY_BYTES_MAX,
-      responses: { 201: s.json('The peer is banned', Ban) },
-      errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
-      handler: banPeer,
-    },
-    'DELETE /network/blacklist/:id': {
-      ...admin,
-      summary: 'Remove a peer from the blacklist',
-      path: { id: s.peerId },
-      query,
-      responses: { 204: { description: 'The ban was lifted' } },
-      errors: { 404: ['no-such-listing'] },
-      handler: unbanPeer,
-    },
-  },
-}
-
-async function showBlacklist(c: EdgeContext): Promise<Response> {
-  const network = c.get('network')
-  const bans = await blacklistService(c, network).listBans()
-  const entries = bans.toSorted((a, b) => b.sinceMs - a.sinceMs)
-
-  return c.json({ network, entries })
-}
-
-async function banPeer(c: EdgeContext): Promise<Response> {
-  const body = getBody(c, NewBan)
-  const { network = c.get('network'), id, compatUser, ...fields } = body
-  const details = { untilMs: null, ...fields }
-
-  if (network !== (c.req.query('network') ?? network)) {
-    return refuse(c, 400, 'malformed', 'the query and the body name different networks')
-  }
-
-  const namesOnePeer = (id === undefined) !== (compatUser === undefined)
-  if (!namesOnePeer) {
-    return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
-  }
-
-  if (details.untilMs !== null && details.untilMs <= Date.now()) {
-    return refuse(c, 400, 'malformed', 'body.untilMs must be a time in the future')
-  }
-
-  const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
-  addAuditDetails(c, { network, id: peerIdText(peer), ...details })
-
-  const ban = await blacklistService(c, network).ban(peer, details)
-  if (ban === undefined) {
-    return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
-  }
-
-  const announcing = blacklistService(c, network).announceBan(peer)
-  const [failures] = await Promise.all([announcing, refreshList(c, network)])
-  if (failures > 0) {
-    const message = `the ban is stored, but ${failures} of the peer's objects have not confirmed it`
-    throw new Unavailable(message, BAN_RETRY_MS)
-  }
-
-  return c.json(ban, 201)
-}
-
-async function unbanPeer(c: EdgeContext): Promise<Response> {
-  const network = c.get('network')
-  const peer = parsePeerId(c.req.param('id') ?? '')
-  const wasBanned = await blacklistService(c, network).unban(peer)
-  await refreshList(c, network)
-
-  if (!wasBanned) {
-    return refuse(c, 404, 'no-such-listing', 'this peer is not listed')
-  }
-
-  return c.body(null, 204)
+  routes,
 }

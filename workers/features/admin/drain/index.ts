@@ -2,12 +2,14 @@
 // edge still accepts all clients, because some clients know no other edge, and mailboxes stay open
 // on every edge.
 
+import * as v from 'valibot'
 import { serviceClient } from '../../../../protocol/core/edge/service-object.ts'
 import {
   DRAIN_CACHE_MS,
   type DrainService,
 } from '../../../../protocol/features/admin/drain/service.ts'
-import type { EdgeContext, EdgeFeature } from '../../../core/feature.ts'
+import type { EdgeFeature } from '../../../core/feature.ts'
+import { type RouteContext, route } from '../../../core/route.ts'
 import * as s from '../../../core/schema.ts'
 
 interface DrainState {
@@ -22,60 +24,57 @@ let cached: DrainState | undefined
 const responses = {
   200: s.json(
     'Whether the edge is drained',
-    s.object(
-      {
-        drained: s.flag,
-        leaveInMs: s.optional(
-          s.described('Time until clients leave, or 0 if they should leave now', s.ms),
-        ),
-      },
-      'Drain',
-    ),
+    s.titled('Drain', {
+      drained: v.boolean(),
+      leaveInMs: s.described(
+        'Time until clients leave, or 0 if they should leave now',
+        v.optional(s.ms),
+      ),
+    }),
   ),
 }
+type DrainContext = RouteContext<{ responses: typeof responses }>
 
 export const drain: EdgeFeature = {
   name: 'drain',
   routes: {
-    'GET /v1/drain': {
+    'GET /v1/drain': route({
       summary: 'Check whether clients should move to another edge',
       access: 'public',
       priority: 'high',
       responses,
-      handler: showState,
-    },
-    'PUT /v1/drain': {
+      handler(c) {
+        if (cached !== undefined && Date.now() - cached.fetchedAtMs < DRAIN_CACHE_MS) {
+          return respondWithState(c, cached)
+        }
+
+        return callAndRespond(c, 'leaveInMs')
+      },
+    }),
+    'PUT /v1/drain': route({
       summary: 'Send all clients to their next edge',
       access: 'admin',
       priority: 'critical',
       responses,
       handler: (c) => callAndRespond(c, 'drain'),
-    },
-    'DELETE /v1/drain': {
+    }),
+    'DELETE /v1/drain': route({
       summary: 'Stop draining, and let clients return',
       access: 'admin',
       priority: 'critical',
       responses,
       handler: (c) => callAndRespond(c, 'undo'),
-    },
+    }),
   },
 }
 
-function showState(c: EdgeContext): Response | Promise<Response> {
-  if (cached !== undefined && Date.now() - cached.fetchedAtMs < DRAIN_CACHE_MS) {
-    return respondWithState(c, cached)
-  }
-
-  return callAndRespond(c, 'leaveInMs')
-}
-
-async function callAndRespond(c: EdgeContext, method: keyof DrainService): Promise<Response> {
+async function callAndRespond(c: DrainContext, method: keyof DrainService): Promise<Response> {
   const leaveInMs = await serviceClient<DrainService>(c.env, 'drain')[method]()
   cached = { fetchedAtMs: Date.now(), leaveInMs }
   return respondWithState(c, cached)
 }
 
-function respondWithState(c: EdgeContext, { fetchedAtMs, leaveInMs }: DrainState): Response {
+function respondWithState(c: DrainContext, { fetchedAtMs, leaveInMs }: DrainState): Response {
   if (leaveInMs === undefined) {
     return c.json({ drained: false })
   }

@@ -5,19 +5,16 @@
 //
 // URLs name such a class by its binding in kebab case, in the parameter `server`.
 
+import * as v from 'valibot'
 import { userJson } from '../../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../../protocol/core/base/names.ts'
-import type {
-  CompatClient,
-  EdgeContext,
-  EdgeFeature,
-  Route,
-  Routes,
-} from '../../../core/feature.ts'
+import type { CompatClient, EdgeContext, EdgeFeature, Routes } from '../../../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../../../core/refusal.ts'
+import { route } from '../../../core/route.ts'
 import * as s from '../../../core/schema.ts'
 import {
+  COMPAT_QUERY,
   type CompatObjects,
   translateFullResponse,
   UPGRADE_RESPONSE,
@@ -39,28 +36,28 @@ export const parties: EdgeFeature = {
 
 function partyRoutes(bindings: readonly string[]): Routes {
   const bindingByParty = new Map(bindings.map((binding) => [toPartyName(binding), binding]))
-  const route: Route = {
+  const party = route({
     summary: "Reach a room of the application's partyserver class",
     access: {
-      roomToAuthorize: (c) => `parties/${c.req.param('server')}/${partyObjectName(c)}`,
+      roomToAuthorize: (c) => `parties/${c.req.valid('param').server}/${partyObjectName(c)}`,
       allowsForeignTokenParam: true,
     },
     network: () => DEFAULT_NETWORK,
     priority: 'normal',
     path: {
-      server: s.described('The binding of the class, in kebab case', s.text()),
+      server: s.described('The binding of the class, in kebab case', v.string()),
       room: s.roomName,
     },
-    query: { token: s.described('The access token, which a closed edge requires', s.text()) },
+    query: { token: COMPAT_QUERY.token },
     responses: { 101: UPGRADE_RESPONSE, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     refusalStyle: 'close',
-    handler: (c) => passToParty(c, bindingByParty),
-  }
+    handler: (c) => passToParty(c, c.req.valid('param').server, bindingByParty),
+  })
 
   // The wildcard also matches the room's path without any suffix.
   const methods = ['GET', 'POST', 'PUT', 'DELETE']
-  return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, route]))
+  return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, party]))
 }
 
 /**
@@ -83,9 +80,9 @@ function partyObjectName(c: EdgeContext): string {
 
 async function passToParty(
   c: EdgeContext,
+  party: string,
   bindingByParty: ReadonlyMap<string, string>,
 ): Promise<Response> {
-  const { server: party = '' } = c.req.param()
   const binding = bindingByParty.get(party)
   if (binding === undefined) {
     return refuse(

@@ -1,6 +1,7 @@
 // The signaling route for unmodified y-webrtc clients. See docs/compat/y-webrtc.md.
 
 import type { EdgeFeature } from '../../../core/feature.ts'
+import { route } from '../../../core/route.ts'
 import {
   COMPAT_CLASSES,
   COMPAT_QUERY,
@@ -12,7 +13,7 @@ export const yWebrtc: EdgeFeature = {
   name: 'y-webrtc',
   objects: COMPAT_CLASSES,
   routes: {
-    'GET /compat/y-webrtc': {
+    'GET /compat/y-webrtc': route({
       summary: 'Open the signaling socket of a y-webrtc client',
       access: { roomToAuthorize: () => 'compat/y-webrtc' },
       query: COMPAT_QUERY,
@@ -21,6 +22,6 @@ export const yWebrtc: EdgeFeature = {
       // without any backoff if its socket was open even briefly.
       refusalStyle: 'status',
       handler: (c) => forwardCompatSocket(c, 'y-webrtc', 'hub'),
-    },
+    }),
   },
 }
