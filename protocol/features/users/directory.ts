@@ -44,7 +44,7 @@ export interface EnrolRequest {
   /** The id of the caller's device. It has the format of a peer id, but is not the identity's. */
   readonly device: PeerId
   /** The identity's signed public keys, in base64url (published-keys.ts). */
-  readonly keys?: string
+  readonly keys?: string | undefined
   /**
    * The identities that the caller wants to replace. `any` begins a new replacement. A list repeats
    * one that another edge has accepted already, and an empty list replaces nothing.
