@@ -23,7 +23,14 @@ export function integer(min: number, max = Number.MAX_SAFE_INTEGER): v.GenericSc
 }
 
 export const count = integer(0)
-export const decimal = v.pipe(v.number(), v.minValue(0), v.maxValue(Number.MAX_SAFE_INTEGER))
+
+const DECIMAL_RULE = `must be a number from 0 to ${Number.MAX_SAFE_INTEGER}`
+export const decimal: v.GenericSchema<number> = v.pipe(
+  v.number(DECIMAL_RULE),
+  v.minValue(0, DECIMAL_RULE),
+  v.maxValue(Number.MAX_SAFE_INTEGER, DECIMAL_RULE),
+)
+
 /** A Unix timestamp or a duration, in milliseconds. */
 export const ms = decimal
 export const base64url = v.pipe(v.string(), v.regex(/^[\w-]*$/))
@@ -72,7 +79,9 @@ export const countByPriority = v.object({ critical: count, high: count, normal: 
 const notArray = v.custom<unknown>((value) => !Array.isArray(value), 'must be an object')
 
 /** For request bodies. `v.strictObject` alone would take `[]` for an object without fields. */
-export function strictObject<Entries extends Schemas>(entries: Entries) {
+export function strictObject<Entries extends Schemas>(
+  entries: Entries,
+): v.GenericSchema<unknown, v.InferOutput<v.StrictObjectSchema<Entries, undefined>>> {
   const object = v.strictObject(entries, ({ expected }) => {
     if (expected === 'never') {
       return `may only have the fields ${Object.keys(entries).join(', ')}`

@@ -64,7 +64,7 @@ export const getFailedRoute = (request: Request) => failedRoutes.get(request)
 
 /** The last matching path is the route's own, because the middleware is registered first. */
 export function getRoutePattern(c: EdgeContext): string {
-  return routePath(c as Context, -1)
+  return routePath(c as unknown as Context, -1)
 }
 
 /**

@@ -133,7 +133,7 @@ function describeRequest(c: EdgeContext): RequestEntry {
   const details = toAuditDetails(c, { ...c.req.param(), ...Object.fromEntries(query) })
 
   return {
-    action: `${c.req.method} ${routePath(c as Context)}`,
+    action: `${c.req.method} ${routePath(c as unknown as Context)}`,
     details,
     address: getAddressOrPrefix(c.req.raw) ?? null,
   }

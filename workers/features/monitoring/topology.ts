@@ -194,7 +194,8 @@ export const topologyRoutes: Routes = {
         return c.json(body)
       }
 
-      return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
+      const peers = body.peers.map((peer) => withoutUserId(peer))
+      return c.json({ ...body, userIdsHidden: true, peers })
     },
   }),
   'GET /network/peer/:id': route({
