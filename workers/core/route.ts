@@ -51,11 +51,16 @@ type Values<Entries> = Entries extends Schemas
 
 type Target = 'param' | 'query' | 'header' | 'json'
 
+// The compiler ignores generic methods when it compares two contexts. The fields `~input` and
+// `~responses` exist only as types, so that a function does not fit a route that lacks what it needs.
+
 export interface ValidatedContext<Input extends Record<Target, unknown>> extends EdgeContext {
+  readonly '~input': Input
   readonly req: EdgeContext['req'] & { valid<Name extends Target>(target: Name): Input[Name] }
 }
 
-export interface JsonResponder<in out Responses> {
+export interface JsonResponder<Responses> {
+  readonly '~responses': Responses
   json<const Value extends Expected<Responses, Status>, Status extends number = 200>(
     value: Value & NoInfer<Forbid<ExtraFields<Value, Expected<Responses, Status>>>>,
     status?: Status,
