@@ -149,6 +149,7 @@ describe('the dependencies', () => {
         'protocol/experimental/dag/crypto/wire.ts',
         'protocol/core/crypto/pure-ed25519.ts',
         'protocol/core/crypto/pure-ml-dsa.ts',
+        'workers/routing/openapi.ts',
       ]),
     )
   })
