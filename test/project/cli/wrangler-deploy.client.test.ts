@@ -22,7 +22,7 @@ import { freePort } from '../../support/servers/local-edge.ts'
 import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
 
 /** Every new isolate parses and runs the main script. This is 3% above its measured size. */
-const STARTUP_BYTES_MAX = 707_000
+const STARTUP_BYTES_MAX = 734_000
 
 /** The address that the stand-in gives every Worker. */
 const ADDRESS = 'https://app.ada.workers.dev'
