@@ -63,7 +63,8 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
 
   /**
    * Admits a client before its socket is accepted, so that one address cannot fill the object with
-   * refused sockets which it never closes. The machine then has the last word.
+   * refused sockets which it never closes. The Worker has checked who the client is, and
+   * `RoomServer` that it is not banned. The machine has the last word, as when the room is full.
    */
   protected async onJoin(join: JoinFrame, request: SocketRequest): Promise<Response> {
     const refusal = this.sockets.admit(request.caller) ?? this.#observers.checkJoin(join, request)

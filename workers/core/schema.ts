@@ -82,15 +82,18 @@ const notArray = v.custom<unknown>((value) => !Array.isArray(value), 'must be an
 export function strictObject<Entries extends Schemas>(
   entries: Entries,
 ): v.GenericSchema<unknown, v.InferOutput<v.StrictObjectSchema<Entries, undefined>>> {
-  const object = v.strictObject(entries, ({ expected }) => {
-    if (expected === 'never') {
-      return `may only have the fields ${Object.keys(entries).join(', ')}`
-    }
-
-    return expected === 'Object' ? 'must be an object' : `must have the field ${expected}`
-  })
+  const object = v.strictObject(entries, ({ expected }) => describeObjectRule(expected, entries))
 
   return v.pipe(notArray, object as v.GenericSchema<unknown, v.InferOutput<typeof object>>)
+}
+
+/** `expected` is what valibot has missed: an object, one of its fields, or no further field. */
+export function describeObjectRule(expected: string | null, entries?: Schemas): string {
+  if (expected === 'never') {
+    return `may only have the fields ${entries ? Object.keys(entries).join(', ') : 'of its schema'}`
+  }
+
+  return expected === 'Object' ? 'must be an object' : `must have the field ${expected}`
 }
 
 export const JSON_TYPE = 'application/json'

@@ -134,9 +134,10 @@ function allowExtraFields(schema: Json): Json {
 function extractTitledSchemas(paths: unknown) {
   const schemas: Record<string, Json> = {}
 
-  const pathsWithReferences = mapObjects(paths, ({ title, ...schema }) => {
+  const pathsWithReferences = mapObjects(paths, (object) => {
+    const { title, ...schema } = object
     if (typeof title !== 'string') {
-      return schema
+      return object
     }
 
     schemas[title] ??= schema
@@ -240,8 +241,12 @@ export function describeSchema(schema: v.GenericSchema): Json {
 
 function describeParameter(name: string, declared: v.GenericSchema, location: string): Json {
   const { description, ...schema } = describeSchema(declared)
-  const isOptional = v.safeParse(declared, undefined).success
-  return { name, in: location, description, schema, ...(!isOptional && { required: true }) }
+  const { success: isOptional, output: fallback } = v.safeParse(declared, undefined)
+  const parameter = { name, in: location, description }
+
+  return isOptional
+    ? { ...parameter, schema: { ...schema, default: fallback } }
+    : { ...parameter, schema, required: true }
 }
 
 function describeContent({ content = {} }: s.Body): Json {

@@ -5,12 +5,13 @@
 // address a different object from the one that the caller's token was checked for, so validation is
 // part of access control.
 
+import type { HonoRequest } from 'hono'
 import * as v from 'valibot'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from '../core/feature.ts'
 import { isUpgrade, refuse } from '../core/refusal.ts'
-import { JSON_TYPE, OCTETS } from '../core/schema.ts'
+import { describeObjectRule, JSON_TYPE, OCTETS } from '../core/schema.ts'
 import { readBody } from '../rate-limit/read-body.ts'
 import { checkAccess } from './route-access.ts'
 
@@ -85,7 +86,8 @@ function checkParameters(c: EdgeContext, route: Route): Response | undefined {
 }
 
 /** Returns one text for each time that the parameter occurs. */
-function readParameter({ req }: EdgeContext, target: string, name: string): string[] {
+function readParameter(c: EdgeContext, target: string, name: string): string[] {
+  const req = c.req as HonoRequest<string>
   if (target === 'query') {
     return req.queries(name) ?? []
   }
@@ -99,6 +101,10 @@ function toInput(schema: v.GenericSchema, texts: readonly string[]): unknown {
   const [text] = texts
   if (text !== undefined && typeOf(schema) === 'array') {
     return texts
+  }
+
+  if (typeOf(schema) === 'boolean' && (text === 'true' || text === 'false')) {
+    return text === 'true'
   }
 
   return typeOf(schema) === 'number' && /^\d+$/.test(text ?? '') ? Number(text) : text
@@ -188,6 +194,12 @@ function describeRule({ type, expected, requirement, input, issues }: v.GenericI
       return 'must be true or false'
     case 'array':
       return 'must be a list'
+    case 'object':
+    case 'loose_object':
+    case 'strict_object':
+      return describeObjectRule(expected)
+    case 'non_empty':
+      return 'must not be empty'
     case 'regex':
       return `must be a string that matches ${expected}`
     case 'min_length':

@@ -26,6 +26,10 @@ route({
     c.req.valid('param').idd
     // @ts-expect-error: a misspelt query parameter
     c.req.valid('query').limt
+    // @ts-expect-error: a parameter that bypasses its schema
+    c.req.query('limt')
+    // @ts-expect-error: the body has already been read
+    c.req.json()
     // @ts-expect-error: a misspelt field of the body
     c.req.valid('json').nme
     // @ts-expect-error: a misspelt field of the response

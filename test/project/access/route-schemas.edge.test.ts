@@ -183,6 +183,16 @@ it('every route has a schema for each path parameter', () => {
   }
 })
 
+it("every room in a path is called `room`, because that is where the user's rights are checked", () => {
+  const roomPattern = describeSchema(roomName).pattern
+  const names = Object.values(ROUTES)
+    .flatMap(({ path }) => Object.entries(describeAll(path)))
+    .filter(([name, { pattern }]) => pattern === roomPattern || /room/i.test(name))
+    .map(([name]) => name)
+
+  expect(new Set(names)).toEqual(new Set(['room']))
+})
+
 it.each([
   [{ userId: 'ada' }, 'body must have the field "nowMs"'],
   [{ userId: 'ada', nowMs: 1, more: 1 }, 'body may only have the fields userId, nowMs, keep'],
