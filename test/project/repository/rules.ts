@@ -716,6 +716,9 @@ export const header: Rule = (sources) =>
 
 const SUPPRESSIONS = /^\W*(?:@ts-(?:ignore|nocheck|expect-error)|biome-ignore-all)/m
 
+/** This file consists of mistakes, and expects the compiler to report each of them. */
+const TYPE_TEST = 'test/core/routes/route-types.edge.ts'
+
 /** Forbids casts to `any` and comments that suppress compiler errors. */
 export const suppressions: Rule = (sources) =>
   sources.flatMap((source) => {
@@ -731,7 +734,7 @@ export const suppressions: Rule = (sources) =>
 
     for (const { text, line } of commentsOf(source)) {
       const silenced = SUPPRESSIONS.exec(text)?.[0]
-      if (silenced !== undefined) {
+      if (silenced !== undefined && source.path !== TYPE_TEST) {
         found.push(violation(source.path, line, `uses ${silenced}`))
       }
     }
