@@ -1,7 +1,7 @@
-// The entry point of `waypost/experimental/network`, which tunes how peers find, reach and admit
-// each other.
+// The entry point of `waypost/experimental/network`, which tunes how peers find and admit each
+// other, and where they meet.
 
-export type { ConnectionSettings, HeldLink, RankedEdge } from '../features/connections/index.ts'
-export { configure, enableConnections, hold, rankEdges } from '../features/connections/index.ts'
+export type { RankedEdge } from '../features/connections/index.ts'
+export { rankEdges } from '../features/connections/index.ts'
 export { redeemVoucher, vouchFor } from '../features/users/api.ts'
 export { enablePeerExchange } from './peer-exchange/index.ts'

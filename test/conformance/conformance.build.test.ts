@@ -196,7 +196,7 @@ for (const { platform, partner } of PAIRS) {
       }
     })
 
-    it('waypost/experimental/network holds a direct link, where there can be one', async () => {
+    it('waypost/connections holds a direct link, where there can be one', async () => {
       await meet()
       await both((peer, other) => peer.hold(idOf(other)))
       const state = (await both((peer) => peer.hasWebrtc())).every(Boolean) ? 'up' : 'connecting'

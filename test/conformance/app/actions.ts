@@ -6,6 +6,7 @@
 // package.
 
 import { type Attachment, attachments } from '../../../client/attachments.ts'
+import { configure, type HeldLink, hold } from '../../../client/connections.ts'
 import { createDhtReader } from '../../../client/dht/reader.ts'
 import { openDht } from '../../../client/dht.ts'
 import {
@@ -19,7 +20,6 @@ import {
   type MailHistory,
   openMailHistory,
 } from '../../../client/experimental/mail-history/index.ts'
-import { configure, type HeldLink, hold } from '../../../client/experimental/network.ts'
 import {
   openPrivateRoutes,
   type PrivateRoutes,

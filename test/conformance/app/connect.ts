@@ -1,6 +1,7 @@
 // Starts a client of `waypost`, with failover and every feature that applies to a whole client.
 
-import { enableConnections, enablePeerExchange } from '../../../client/experimental/network.ts'
+import { enableConnections } from '../../../client/connections.ts'
+import { enablePeerExchange } from '../../../client/experimental/network.ts'
 import { type ClientOptions, createClient } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail.ts'
 

@@ -3,7 +3,7 @@
 // must see each other.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { enableConnections } from '../../../client/experimental/network.ts'
+import { enableConnections } from '../../../client/connections.ts'
 import { type ReadyRoom, type ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail.ts'
 import { connect } from '../../support/clients/connect.ts'

@@ -1,4 +1,4 @@
-// The exports of `waypost/experimental/network` that test pages can use through their global `sdk`.
+// The exports of `waypost/connections` that test pages can use through their global `sdk`.
 
 import type * as Connections from '../../../client/features/connections/index.ts'
 

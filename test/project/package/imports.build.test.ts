@@ -34,7 +34,7 @@ it("a chat's build contains no feature that it does not import", async () => {
 it.each([
   { name: 'openMail', entry: 'waypost/mail', adds: ['mail'] },
   { name: 'openCall', entry: 'waypost/calls', argument: 'room', adds: ['connections', 'media'] },
-  { name: 'enableConnections', entry: 'waypost/experimental/network', adds: ['connections'] },
+  { name: 'enableConnections', entry: 'waypost/connections', adds: ['connections'] },
 ])('importing $name adds only $adds', async ({ name, entry, argument = 'waypost', adds }) => {
   const { features } = await contentsOf(`
     import { createClient } from 'waypost'
