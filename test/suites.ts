@@ -30,6 +30,7 @@ const LONGER = [
   'blacklist/sleeping-rooms.sim',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
+  'contract/connections/*.sim',
   'contract/{durability,readiness,devices,outcomes}.sim',
   'project/refused-writes.sim',
   'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',

@@ -94,8 +94,20 @@ it('leaves the next offer to a peer that has declined', () => {
   const peer = new Peer()
   peer.gets({ kind: 'connect' }, { kind: 'decline', connection: OURS, reason: 'relay-only' })
 
-  expect([...peer.gets({ kind: 'connect' }), ...peer.waits(RETRY_MAX_MS)]).toEqual([])
+  expect([...peer.waits(RETRY_MAX_MS), ...peer.gets({ kind: 'connect' })]).toEqual([])
   expect(peer.gets(offer(7))).toEqual(['make answer'])
+})
+
+it('asks a full peer again only on demand, and with backoff', () => {
+  const peer = new Peer()
+  peer.gets({ kind: 'connect' })
+
+  for (const waitMs of [RETRY_MIN_MS, 2 * RETRY_MIN_MS]) {
+    peer.gets({ kind: 'decline', connection: OURS, reason: 'too-many' })
+    peer.waits(waitMs - 1)
+    expect([...peer.gets({ kind: 'connect' }), ...peer.waits(1)]).toEqual([])
+    expect(peer.gets({ kind: 'connect' })).toEqual(['make offer'])
+  }
 })
 
 it('says why an attempt has timed out, and retries with backoff', () => {

@@ -69,3 +69,63 @@ it('settles at no more than eight connections for each subscriber, and then open
     expect(links.length).toBeLessThanOrEqual(8)
   }
 })
+
+async function subscribeMany(team: Team, kind: 'phone' | 'desktop', count: number) {
+  const subscribers: Awaited<ReturnType<typeof subscribe>>[] = []
+  while (subscribers.length < count) {
+    const userId = `${kind}${subscribers.length}`
+    team.device(userId).userAgent = kind === 'phone' ? 'Android Mobile' : 'X11'
+    subscribers.push(await subscribe(team, userId, { mesh: true }))
+    await team.advance(SECOND / 2)
+  }
+
+  return subscribers
+}
+
+it.each([
+  { phones: 12, desktops: 0 },
+  { phones: 14, desktops: 1 },
+])('reaches $phones phones and $desktops desktops without the edge', async (counts) => {
+  const team = await startTeam()
+  const phones = await subscribeMany(team, 'phone', counts.phones)
+  const desktops = await subscribeMany(team, 'desktop', counts.desktops)
+  const sender = phones[0]!
+  const others = [...phones.slice(1), ...desktops]
+  await team.advance(3 * MINUTE)
+
+  // On a closed edge, only a tab that has published before can do so during an outage.
+  await sender.tab.run(() => sender.topic.send('before'))
+  for (const { tab } of [sender, ...others]) {
+    tab.device.goOffline()
+  }
+
+  await team.advance(2 * SECOND)
+  sender.tab.start(() => sender.topic.send('during', { timeoutMs: MINUTE }))
+  await team.advance(10 * SECOND)
+  expect(others.filter(({ received }) => !received.includes('during direct')).length).toBe(0)
+})
+
+it('has phones forward only while the topic is large and its desktops are too few', async () => {
+  const team = await startTeam()
+  const phones = await subscribeMany(team, 'phone', 9)
+  const countForwardingPhones = async () => {
+    await team.advance(3 * MINUTE)
+
+    let count = 0
+    for (const { tab } of phones) {
+      const { connections } = await tab.run((waypost) => waypost.status().report as Report)
+      expect(connections?.overlays[0]?.neighbours).toBeGreaterThan(0)
+      count += Number(connections?.overlays[0]?.isRelayPeer)
+    }
+
+    return count
+  }
+
+  expect(await countForwardingPhones()).toBe(0)
+
+  await subscribe(team, 'ada', { mesh: true })
+  expect(await countForwardingPhones()).toBe(9)
+
+  await subscribeMany(team, 'desktop', 5)
+  expect(await countForwardingPhones()).toBe(0)
+})

@@ -24,6 +24,7 @@ export interface Report {
     readonly circuits: number
     readonly isLive: boolean
     readonly supernodes: readonly string[]
+    readonly overlays: readonly { readonly neighbours: number; readonly isRelayPeer: boolean }[]
   }
   readonly edge: string
   /** Undefined if the client has only one edge. */

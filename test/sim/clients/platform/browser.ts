@@ -102,6 +102,7 @@ export class Profile {
   readonly locks = new Locks()
   readonly channels = new Set<FakeBroadcastChannel>()
   isOnline = true
+  userAgent = 'Simulation'
   /** There is none unless a test supplies it. */
   localStorage: Pick<Storage, 'getItem' | 'setItem' | 'removeItem'> | undefined
 }
@@ -212,7 +213,9 @@ const GLOBALS = {
     removeEventListener: PLATFORM.removePageListener,
   },
   navigator: {
-    userAgent: 'Simulation',
+    get userAgent() {
+      return currentPage().profile.userAgent
+    },
     get onLine() {
       return currentPage().profile.isOnline
     },
