@@ -9,7 +9,7 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import { KIB, MIB } from '../../../protocol/core/base/units.ts'
+import { KIB, MIB, NEVER } from '../../../protocol/core/base/units.ts'
 import type { EndpointIds } from '../../../protocol/core/identity/credentials.ts'
 import type { Backlog } from '../../../protocol/core/link/backlog.ts'
 import { type OwnKeys, PairKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
@@ -149,6 +149,9 @@ export class PeerLink implements Endpoint {
   isClosed = false
   /** When we last sent a datagram. */
   datagramAtMs = 0
+  /** These two decide whose direct connection gives way to a new one (see `LinkUse`). */
+  usedAtMs = -NEVER
+  evictedAtMs = -NEVER
   /** Set by whoever first wants to know the link's `quality`. */
   meter: Meter | undefined
   /** Undefined until either side wants a direct connection, which most links never do. */
@@ -420,8 +423,9 @@ export class PeerLink implements Endpoint {
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     }
 
-    // The client's own messages are no reason to open a direct connection.
+    // The client's own messages are no reason to open a direct connection, or to keep one.
     if (lane !== 'service') {
+      this.usedAtMs = nowMs()
       this.connect()
     }
 
@@ -495,6 +499,7 @@ export class PeerLink implements Endpoint {
    */
   sendDatagram(data: Uint8Array): void {
     this.datagramAtMs = nowMs()
+    this.usedAtMs = this.datagramAtMs
     this.#dispatch({ kind: 'datagram', data })
   }
 
@@ -554,6 +559,7 @@ export class PeerLink implements Endpoint {
         return this.#deliver(effect)
 
       case 'deliverDatagram':
+        this.usedAtMs = nowMs()
         return listener.receive(this, undefined, effect.data, effect.via, UNACKNOWLEDGED)
 
       case 'overdue':
@@ -577,6 +583,10 @@ export class PeerLink implements Endpoint {
   #deliver({ lane, data, via, number }: Extract<LinkEffect, { kind: 'deliver' }>): void {
     const { counts, listener, settings } = this.#owner
     const bytes = data.length // Read the length now, so that the closures do not retain the data.
+
+    if (lane !== 'service') {
+      this.usedAtMs = nowMs()
+    }
 
     counts.received++
     if (lane !== 'streams' && lane !== 'service') {
@@ -626,14 +636,15 @@ export class PeerLink implements Endpoint {
 
   // ---- the direct connection --------------------------------------------------------------------
 
-  /** Gets keys, and offers a direct connection unless one exists or has been attempted. */
+  /** Gets keys, and offers a direct connection unless one exists or must wait for its retry. */
   connect(): void {
     if (!this.isReachable) {
       this.#dispatch({ kind: 'connect' })
     }
 
     const mayOffer = this.#owner.directDisabledReason === undefined && !this.#offerAlarm
-    if (mayOffer && (this.negotiation?.state ?? 'idle') === 'idle') {
+    const state = this.negotiation?.state ?? 'idle'
+    if (mayOffer && (state === 'idle' || state === 'declined')) {
       this.#ensureNegotiation()?.dispatch({ kind: 'connect' })
     }
   }

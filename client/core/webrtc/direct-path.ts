@@ -7,6 +7,7 @@ import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
 import type { LinkObserver } from '../../../protocol/core/link/machine.ts'
+import type { LinkUse } from '../../../protocol/core/webrtc/negotiation/eviction.ts'
 import type {
   NegotiationInput,
   NegotiationState,
@@ -35,13 +36,11 @@ export interface DirectCarrier {
 }
 
 /** What direct connections need from a link. link/peer-link.ts describes these members. */
-export interface DirectLink extends Endpoint {
+export interface DirectLink extends Endpoint, LinkUse {
   readonly isVisible: boolean
-  readonly isInAppRoom: boolean
   readonly via: PathName | undefined
   readonly isDirectAlive: boolean
   readonly hasDirectConnection: boolean
-  readonly canSignal: boolean
   sendSignal(signal: Uint8Array): void
   setDirect(carrier: DirectCarrier | undefined): void
   receive(carrier: DirectCarrier, frame: Uint8Array): void

@@ -1,6 +1,10 @@
 // Gets links their direct connections. Each link has a `Negotiation`, which is the host of the
 // negotiation machine (protocol/core/webrtc/negotiation/README.md defines the terms).
 
+import {
+  findEvictable,
+  type LinkNeeds,
+} from '../../../protocol/core/webrtc/negotiation/eviction.ts'
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
   type NegotiationEffect,
@@ -227,14 +231,12 @@ export class Negotiation implements ObservedNegotiation {
 }
 
 /** The client's links (link/links.ts). */
-interface LinkTable {
+interface LinkTable extends LinkNeeds<DirectLink> {
   readonly all: ReadonlyMap<string, DirectLink>
   readonly blocked: ReadonlySet<string>
   readonly settings: { readonly featureLinksMax?: number }
   readonly directDisabledReason: DeclineReason | undefined
   readonly listener: { readonly features: { readonly extensions: DirectExtensions } | undefined }
-  isHeld(link: DirectLink): boolean
-  hasStreams(link: DirectLink): boolean
 }
 
 /** What all connections of a client share: their ICE servers, their transport and their limit. */
@@ -270,7 +272,7 @@ export class DirectConnections {
   /** Returns why the link may not get a direct connection now, if that is so. */
   declineReason(link: DirectLink): DeclineReason | undefined {
     const { directDisabledReason, blocked } = this.#links
-    const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
+    const isFull = this.#isAtLimit(link) && this.#findEvictable(link) === undefined
 
     // A blocked peer gets the same answer as if we were full, so it does not learn of the block.
     return directDisabledReason ?? (isFull || blocked.has(link.id) ? 'too-many' : undefined)
@@ -278,9 +280,13 @@ export class DirectConnections {
 
   /** Closes another link's connection, if the limit requires that. */
   makeRoomFor(link: DirectLink): void {
-    if (this.#isAtLimit(link)) {
-      this.#findReplaceable(link)?.closeDirect()
+    const evicted = this.#isAtLimit(link) ? this.#findEvictable(link) : undefined
+    if (evicted !== undefined) {
+      evicted.evictedAtMs = nowMs()
+      evicted.closeDirect()
     }
+
+    link.usedAtMs = nowMs() // Otherwise the next offer could evict it before it has opened.
   }
 
   get #connected(): DirectLink[] {
@@ -294,18 +300,8 @@ export class DirectConnections {
       : this.#connected.length >= (this.#links.settings.featureLinksMax ?? FEATURE_LINKS_MAX)
   }
 
-  /**
-   * A member of the application's rooms may take the place of a peer that has left them. A link
-   * with open streams is never chosen, and one that a feature holds only if there is no other.
-   */
-  #findReplaceable({ isVisible, isInAppRoom }: DirectLink): DirectLink | undefined {
-    if (!isVisible || !isInAppRoom) {
-      return undefined
-    }
-
-    const formerMembers = this.#connected.filter(
-      (link) => link.isVisible && !link.isInAppRoom && !this.#links.hasStreams(link),
-    )
-    return formerMembers.find((link) => !this.#links.isHeld(link)) ?? formerMembers[0]
+  #findEvictable(link: DirectLink): DirectLink | undefined {
+    const visible = this.#connected.filter(({ isVisible }) => isVisible)
+    return link.isVisible ? findEvictable(link, visible, this.#links, nowMs()) : undefined
   }
 }

@@ -17,7 +17,10 @@ export interface HeldLink extends Disposable {
    * until the streams have transferred data for one second.
    */
   readonly rateKbps: number | undefined
-  /** Stops holding the link. If nothing else uses it, the link closes a minute later. */
+  /**
+   * Stops holding the link. While you share a room with the peer, it stays direct until it is idle
+   * and another peer needs its place.
+   */
   release(): void
 }
 

@@ -84,14 +84,20 @@ export const NUMBERS = {
    * links that a light peer opens in each overlay.
    */
   linksMin: 3,
-  /** The size of the connection pool. Each direct connection takes about a megabyte of memory. */
+  /**
+   * The size of the connection pool. Each direct connection takes about a megabyte of memory. Links
+   * to the members of your rooms count, but have a limit of their own, and are not closed for this.
+   */
   linksMax: 24,
   /** These replace `linksMin` and `linksMax` outside a browser. */
   serverLinksMin: 8,
   serverLinksMax: 50,
   /** Timeout for opening a link. The default is a little longer than one WebRTC attempt. */
   connectTimeoutMs: 18_000,
-  /** A link that neither side holds or uses is closed after this time at the latest. */
+  /**
+   * A link that a feature has opened, and that neither side needs any more, is closed after this
+   * time at the latest. This does not apply to the members of your rooms.
+   */
   idleMs: 60_000,
 
   // ---- detecting dead links ---------------------------------------------------------------------

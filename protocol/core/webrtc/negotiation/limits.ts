@@ -20,8 +20,8 @@ export const SPARE_CONNECTION_MS = 15_000
  */
 export const SMALL_ROOM_PEERS_MAX = 10
 /**
- * Maximum number of direct connections to the application's peers. Further peers are reached
- * through the relay.
+ * Maximum number of direct connections to the application's peers. A further peer takes the place
+ * of an idle one (eviction.ts), or is reached through the relay.
  */
 export const CONNECTIONS_MAX = 20
 /** Maximum number of extra connections for large transfers, which is enough for four peers. */

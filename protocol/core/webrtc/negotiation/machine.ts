@@ -56,7 +56,7 @@ export type FailureReason =
 export type NegotiationState =
   | { readonly kind: 'idle' | 'attempting' | 'open' }
   | { readonly kind: 'failed'; readonly reason: FailureReason; readonly retryAtMs: number }
-  | { readonly kind: 'declined'; readonly reason: DeclineReason }
+  | { readonly kind: 'declined'; readonly reason: DeclineReason; readonly untilMs: number }
 
 export interface NegotiationConfig {
   /** True for the one peer that gives up its own offer if both have made one. */
@@ -153,7 +153,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     switch (input.kind) {
       case 'connect':
-        return state === 'idle' ? this.#offer(nowMs) : undefined
+        return this.#mayConnect(nowMs) ? this.#offer(nowMs) : undefined
 
       case 'signalingRestored':
         return this.#isPostponed ? this.#offer(nowMs) : undefined
@@ -167,7 +167,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       case 'answer':
       case 'candidate':
       case 'decline':
-        return this.#receiveSignal(input)
+        return this.#receiveSignal(input, nowMs)
 
       case 'opened':
         if (connection !== undefined && !open) {
@@ -224,6 +224,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
   }
 
+  #mayConnect(nowMs: number): boolean {
+    const { state } = this
+    return state.kind === 'idle' || (state.kind === 'declined' && nowMs >= state.untilMs)
+  }
+
   /** Ends the current connection, if any, and begins an attempt as soon as that is possible. */
   #offer(nowMs: number): void {
     const { canSignal, declineReason, random } = this.#config
@@ -274,7 +279,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#effects.push({ kind: 'create', connection: id, offer })
   }
 
-  #receiveSignal(signal: SignalOf<'answer' | 'candidate' | 'decline'>): void {
+  #receiveSignal(signal: SignalOf<'answer' | 'candidate' | 'decline'>, nowMs: number): void {
     const connection = this.#connection
     const isCandidate = signal.kind === 'candidate'
 
@@ -282,7 +287,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (connection?.id !== signal.connection || connection.isOffering === isCandidate) {
       this.#effects.push({ kind: 'drop', reason: 'stale' })
     } else if (signal.kind === 'decline') {
-      this.#enter({ kind: 'declined', reason: signal.reason })
+      // A full peer may have an idle connection later. The other reasons do not change.
+      const { reason } = signal
+      const waitMs =
+        reason === 'too-many'
+          ? backoffMs(this.#failuresInARow++, RETRY_MIN_MS, RETRY_MAX_MS)
+          : NEVER
+      this.#enter({ kind: 'declined', reason, untilMs: nowMs + waitMs })
     } else if (isCandidate && ++connection.candidates > CANDIDATES_MAX) {
       this.#effects.push({ kind: 'drop', reason: 'rate-limited' })
     } else {
