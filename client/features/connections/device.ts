@@ -1,5 +1,4 @@
-// Decides whether this device should forward messages for other peers. By default, phones, hidden
-// tabs and devices in data saver mode do not.
+// Decides whether this device should forward messages for other peers.
 
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import { isServer } from '../../host/index.ts'
@@ -10,19 +9,23 @@ interface Device {
 }
 
 /**
- * Returns true if this client should forward messages for others. In `auto` mode, phones, devices
- * in data saver mode and hidden tabs do not. Neither do Web Workers and native apps, which cannot
- * tell whether the user is present.
+ * A `full` device forwards messages for others, and a `light` one does not. A visible phone is a
+ * `reserve`, which does so only in an overlay that has too few full ones.
  */
-export function deviceCanForward({ mode }: ConnectionSettings): boolean {
+export function classifyDevice({ mode }: ConnectionSettings): 'full' | 'reserve' | 'light' {
   if (mode !== 'auto' || isServer()) {
-    return mode !== 'light'
+    return mode === 'light' ? 'light' : 'full'
   }
 
+  // Web Workers and native apps cannot tell whether the user is present.
   if (typeof document === 'undefined' || document.hidden) {
-    return false
+    return 'light'
   }
 
   const { userAgent, connection } = navigator as Device
-  return connection?.saveData !== true && !/Mobi|Android/.test(userAgent)
+  if (connection?.saveData === true) {
+    return 'light'
+  }
+
+  return /Mobi|Android/.test(userAgent) ? 'reserve' : 'full'
 }

@@ -17,7 +17,7 @@ import {
 } from '../../../protocol/features/connections/frames.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import type { FeatureHost } from '../../host/index.ts'
-import { deviceCanForward } from './device.ts'
+import { classifyDevice } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
 /**
@@ -118,7 +118,7 @@ export class Forwarder {
 
   get #isWillingToForward(): boolean {
     const isEnabled = this.#settings.relay === 'on'
-    return isEnabled && deviceCanForward(this.#settings)
+    return isEnabled && classifyDevice(this.#settings) === 'full'
   }
 
   /** Sends the records that the limits allow now, and tries again later if any remain. */

@@ -35,12 +35,14 @@ import {
   type SelectiveMeeting,
   setAlarm,
 } from '../../host/index.ts'
-import { deviceCanForward } from './device.ts'
+import { classifyDevice } from './device.ts'
 
 /** What a peer says about itself in the roster. */
 interface Traits {
   /** True if it forwards messages for others. */
   readonly isForwarder: boolean
+  /** True if it forwards only while stronger peers are too few. */
+  readonly isReserve: boolean
   /** False behind a NAT that most peers cannot traverse. */
   readonly isReachable: boolean
   readonly isServer: boolean
@@ -56,6 +58,7 @@ export class Groups {
   /** The group to join when the topology machine asks for a second one, if there is any. */
   #temporaryName: string | undefined
   #placement: Placement | undefined
+  #needsReserves = false
   /** Whether we last told the topology machine that the edge is unreachable. */
   #isOffline = false
   #rejoinAlarm: Alarm | undefined
@@ -72,8 +75,12 @@ export class Groups {
 
   /** What we tell the other members of a group about this client. */
   get traits(): Traits {
+    const device = classifyDevice(this.#settings)
+    const isReserve = device === 'reserve'
+
     return {
-      isForwarder: deviceCanForward(this.#settings),
+      isForwarder: device === 'full' || (isReserve && this.#needsReserves),
+      isReserve,
       isReachable: getConnectivity(this.#host).hasTraversableNat,
       isServer: isServer(),
       placement: this.#placement,
@@ -156,6 +163,12 @@ export class Groups {
    */
   publishPlacement(placement: Placement | undefined): void {
     this.#placement = placement && tryDecode(placementCodec, encode(placementCodec, placement))
+    this.publishTraits()
+  }
+
+  /** Starts or stops forwarding, if this device is a reserve. */
+  setNeedsReserves(isNeeded: boolean): void {
+    this.#needsReserves = isNeeded
     this.publishTraits()
   }
 
@@ -242,7 +255,7 @@ interface GroupOptions {
   onChange(room: GroupRoom): void
 }
 
-const FLAG = { forwarder: 1, reachable: 2, server: 4, temporary: 8 } as const
+const FLAG = { forwarder: 1, reachable: 2, server: 4, temporary: 8, reserve: 16 } as const
 const JOIN_TIMEOUT_MS = 15_000
 
 /**
@@ -373,6 +386,7 @@ class GroupRoom {
       network: origin.network,
       joinedAtMs: origin.joinedAtSeconds * 1_000,
       isForwarder: hasFlag(FLAG.forwarder),
+      isReserve: hasFlag(FLAG.reserve),
       isReachable: hasFlag(FLAG.reachable),
       isServer: hasFlag(FLAG.server),
       isTemporary: hasFlag(FLAG.temporary),
@@ -383,9 +397,10 @@ class GroupRoom {
   }
 
   #encodeMetadata(): Uint8Array {
-    const { isForwarder, isReachable, isServer, placement } = this.#traits
+    const { isForwarder, isReserve, isReachable, isServer, placement } = this.#traits
     const flags =
       (isForwarder ? FLAG.forwarder : 0) |
+      (isReserve ? FLAG.reserve : 0) |
       (isReachable ? FLAG.reachable : 0) |
       (isServer ? FLAG.server : 0) |
       (this.#isTemporary ? FLAG.temporary : 0)

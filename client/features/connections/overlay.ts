@@ -299,6 +299,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'publishPlacement':
         return this.#groups.publishPlacement(effect.placement)
 
+      case 'reserves':
+        return this.#groups.setNeedsReserves(effect.areNeeded)
+
       case 'reach':
         return this.#reach(effect.peer, effect.introducer)
 

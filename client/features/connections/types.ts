@@ -67,7 +67,7 @@ export interface Overlay {
    * How the peers are linked. It depends on their number, from `complete` to `star` or `random`.
    */
   readonly shape: Shape
-  /** False if this device should not forward messages for others, for example on a phone. */
+  /** False if this device should not forward messages for others, for example in a hidden tab. */
   readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
   /**

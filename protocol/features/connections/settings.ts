@@ -9,7 +9,8 @@ import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS, PATH_PING_MS } from '../../core/l
 export const CHOICES = {
   /**
    * A `full` peer forwards messages for others, and a `light` peer does not. `auto` selects `light`
-   * on phones, in data saver mode and in hidden tabs.
+   * on phones, in data saver mode and in hidden tabs, but lets a visible phone forward in a topic's
+   * mesh that has too few stronger peers.
    */
   mode: ['auto', 'full', 'light'],
   /**

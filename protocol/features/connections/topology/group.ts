@@ -55,7 +55,7 @@ export class Group {
     this.members = members
     this.networkCount = new Set(members.map(({ network }) => network)).size
     this.#eligibleOldestFirst = members
-      .filter(({ isForwarder, isReachable }) => isForwarder && isReachable)
+      .filter(({ isForwarder, isReachable, isReserve }) => isForwarder && isReachable && !isReserve)
       .sort(byJoinTime)
   }
 

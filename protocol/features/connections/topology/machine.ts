@@ -27,6 +27,7 @@ import { OwnPlacement } from './own-placement.ts'
 import {
   findLeastUseful,
   findSurplus,
+  needsReserves,
   ShapeChoice,
   Slots,
   shouldAccept,
@@ -81,6 +82,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #refusals = 0
   /** The random neighbour that a round has marked for replacement. */
   #rotating: Occupant | undefined
+  #areReservesNeeded = false
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
@@ -261,7 +263,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'requestPeers':
-        if (occupant?.state === 'linked' && this.#slots.self.isForwarder) {
+        if (occupant?.state === 'linked') {
           this.#introduceNeighbours(occupant)
         }
         return
@@ -334,6 +336,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #introduceNeighbours(to: Occupant): void {
+    // An introducer has to carry a circuit, which light peers and reserves do not.
+    const { isForwarder, isReserve } = this.#slots.self
+    if (!isForwarder || isReserve) {
+      return
+    }
+
     const others = this.#slots.neighbours.filter(
       (other) => other !== to && other.member.isForwarder,
     )
@@ -368,9 +376,22 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const isStable = home.isStable(this.#nowMs)
     this.#slots.reshape(this.#shapeChoice.update(overlaySize, isStable, this.#nowMs))
 
+    this.#reviewReserves(overlaySize)
     this.#fillEmptySlots(overlaySize)
     this.#advanceRotation(overlaySize)
     this.#leaveTemporaryGroupIfDone()
+  }
+
+  #reviewReserves(overlaySize: number): void {
+    if (!this.#slots.self.isReserve) {
+      return
+    }
+
+    const areNeeded = needsReserves(this.#slots, overlaySize, this.#areReservesNeeded)
+    if (areNeeded !== this.#areReservesNeeded) {
+      this.#areReservesNeeded = areNeeded
+      this.#effects.push({ kind: 'reserves', areNeeded })
+    }
   }
 
   #fillEmptySlots(overlaySize: number): void {

@@ -380,6 +380,33 @@ function perNetworkLimit(providerCount: number, { degreeHigh }: ConnectionSettin
   return Math.max(PER_NETWORK_LIMIT_MIN, Math.ceil(degreeHigh / providerCount))
 }
 
+/**
+ * Returns true if the home group's strong forwarders have too few slots for everyone else, so that
+ * reserves must forward too. Reserves never count as strong, so their decisions do not affect each
+ * other.
+ */
+export function needsReserves(slots: Slots, overlaySize: number, wereNeeded: boolean): boolean {
+  const { home, self, settings, shape } = slots
+
+  // Our shape follows the size with a delay, but newcomers look for forwarders at once.
+  if (shape === 'complete' && overlaySize < REGULAR_SIZE_MIN) {
+    return false
+  }
+
+  const weak = home.members.filter(({ isForwarder, isReserve }) => !isForwarder || isReserve)
+  const weakInOurNetwork = weak.filter(({ network }) => network === self.network)
+  const strongCount = home.members.length - weak.length
+  const slotsPerNetwork = Math.min(LIGHT_LINKS_MAX, perNetworkLimit(home.networkCount, settings))
+
+  // We stop only once there are slots to spare, so that few joins and leaves rebuild the mesh.
+  const linksEach = settings.linksMin + (wereNeeded ? 1 : 0)
+
+  return (
+    weak.length * linksEach > strongCount * LIGHT_LINKS_MAX ||
+    weakInOurNetwork.length * linksEach > strongCount * slotsPerNetwork
+  )
+}
+
 // ---- the shape of the overlay -------------------------------------------------------------------
 
 /** The sizes at which a growing overlay changes its shape. */

@@ -37,6 +37,8 @@ export interface OverlayMember {
   readonly joinedAtMs: number
   /** False for light peers, which do not forward messages for others. */
   readonly isForwarder: boolean
+  /** True for a visible phone, which is a forwarder only while stronger ones are too few. */
+  readonly isReserve?: boolean
   /** False behind a NAT that most peers cannot traverse. */
   readonly isReachable: boolean
   readonly isServer: boolean
@@ -116,6 +118,8 @@ export type TopologyEffect =
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
   /** Publish this placement in the home group's roster. */
   | { readonly kind: 'publishPlacement'; readonly placement: Placement | undefined }
+  /** Start or stop forwarding, and say so in the roster. Only a reserve gets this effect. */
+  | { readonly kind: 'reserves'; readonly areNeeded: boolean }
   /** Join a temporary group, and report its roster with a `group` input. */
   | { readonly kind: 'joinTemporaryGroup' }
   | { readonly kind: 'leaveTemporaryGroup' }

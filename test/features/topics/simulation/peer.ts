@@ -309,7 +309,7 @@ export class SimPeer implements RelayClient {
       return world.visit(this)
     }
 
-    if (effect.kind === 'leaveTemporaryGroup') {
+    if (effect.kind === 'leaveTemporaryGroup' || effect.kind === 'reserves') {
       return
     }
 
