@@ -82,7 +82,6 @@ function limitBandwidth(waypost: ReadyWaypost, options: PeerOptions) {
     downloadKbps,
     // Forwarding may use the whole upload, but no single peer gets more than half of it.
     forwardKbps: uploadKbps,
-    peerForwardKbps: uploadKbps / 2,
   })
 }
 

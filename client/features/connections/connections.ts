@@ -104,14 +104,14 @@ export class Connections {
    * error correction, because both spend bandwidth on sending data twice.
    */
   #configureLinks(): void {
-    const { uploadKbps, peerUploadKbps, redundancy, errorCorrection } = this.settings
+    const { uploadKbps, peerUploadKbps, errorCorrection } = this.settings
     const isSlow = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS
 
     this.#areLinksConfigured = true
     this.#probes.repeatsDatagrams = errorCorrection === 'on' && !isSlow
     getLinkTuning(this.host).configure({
       ...this.settings,
-      redundancy: isSlow ? 'off' : redundancy,
+      redundancy: isSlow ? 'off' : 'auto',
       shaper: this.traffic,
     })
   }

@@ -49,6 +49,12 @@ import type {
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
 
+/**
+ * The rate limit for one neighbour's messages, above which they are dropped. An honest peer in a
+ * busy topic sends at about half of this rate.
+ */
+const NEIGHBOUR_RATE = { perSecond: 400, burst: 800 }
+
 interface Neighbour {
   readonly endpoint: Endpoint
   /** Limits the neighbour's incoming messages. */
@@ -372,8 +378,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   /** Counts a frame against its sender's rate limit. Returns false if a neighbour exceeds that. */
   #admitFrame(endpointKey: string): boolean {
     const neighbour = this.#neighbours.get(endpointKey)
-    const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#settings
-    return neighbour === undefined || neighbour.limiter.take({ perSecond, burst }, 1, nowMs()).ok
+    return neighbour === undefined || neighbour.limiter.take(NEIGHBOUR_RATE, 1, nowMs()).ok
   }
 
   /** Passes a message to the listener. Returns false if its sender is not a neighbour. */

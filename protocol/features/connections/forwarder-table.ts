@@ -27,6 +27,7 @@ import {
   parseEndpointKey,
   type RelayOffer,
 } from './frames.ts'
+import { PEER_FORWARD_FRACTION } from './limits.ts'
 import type { ConnectionSettings } from './settings.ts'
 
 /** The interval between offers, and between probes. */
@@ -145,7 +146,8 @@ export class ForwarderTable {
       const sharesRoom = rooms.some((room) => from.rooms.includes(room))
       if (sharesRoom && (isCutOff || from.isCutOff)) {
         const linkKbps = bandwidthKbps ?? Number.POSITIVE_INFINITY
-        routes.push({ peer, directMs, kbps: Math.min(linkKbps, this.#settings.peerForwardKbps) })
+        const kbps = Math.min(linkKbps, this.#settings.forwardKbps * PEER_FORWARD_FRACTION)
+        routes.push({ peer, directMs, kbps })
       }
     }
 

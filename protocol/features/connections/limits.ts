@@ -25,3 +25,5 @@ export const DEGREE_MAX = 12
 export const SCORE_ROUND_TRIP_MS = 400
 /** A link counts as slow below this rate. */
 export const SLOW_KBPS = 1_000
+/** The part of `forwardKbps` that one receiver may use, so that it cannot crowd out the others. */
+export const PEER_FORWARD_FRACTION = 0.5

@@ -39,8 +39,6 @@ export const CHOICES = {
    * peers should use the same cluster settings.
    */
   clusters: ['off', 'on'],
-  /** With `auto`, critical messages take two paths, unless the upload is slow. */
-  redundancy: ['auto', 'off'],
   /**
    * Whether unreliable messages of up to 300 bytes are sent three times on a direct path. A slow
    * upload turns it off.
@@ -63,11 +61,10 @@ export const RATES = {
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,
   /**
-   * Limits for the messages that this client forwards for others. Messages over the limit are
-   * dropped.
+   * The limit for the messages that this client forwards for others. One peer gets at most half of
+   * it. Messages over the limit are dropped.
    */
   forwardKbps: 10_000,
-  peerForwardKbps: 5_000,
   /**
    * How many reliable channel messages of `normal` priority each peer is sent per second. Every
    * priority has its own token bucket, whose rate is `priorityRatio` times that of the next lower
@@ -158,12 +155,6 @@ export const NUMBERS = {
    */
   superLinks: 2,
   hubLinks: 2,
-  /**
-   * The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic
-   * sends at about half of this rate.
-   */
-  messagesPerSecond: 400,
-  messagesBurst: 800,
 
   // ---- latency clusters -------------------------------------------------------------------------
 

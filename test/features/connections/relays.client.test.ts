@@ -203,7 +203,7 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
     return new Promise(() => {})
   }
 
-  await configure(relay.waypost, { forwardKbps: 1e6, peerForwardKbps: 1e6 })
+  await configure(relay.waypost, { forwardKbps: 2e6 })
   await expect.poll(() => floodAndCount('over-window'), patiently).toBeGreaterThan(3)
   expect(heldBytes).toBeLessThanOrEqual(1_048_576)
 })

@@ -290,7 +290,7 @@ it('offers only direct neighbours in a common room, and only during an outage', 
   members.set('other', { ...DIRECT, rooms: ['secret'] })
   pass(1_000)
   expect(table.routesFor('one')).toEqual([
-    { peer: 'two', directMs: 20, kbps: DEFAULTS.peerForwardKbps },
+    { peer: 'two', directMs: 20, kbps: DEFAULTS.forwardKbps / 2 },
   ])
   expect(['other', 'z', 'stranger'].flatMap((peer) => table.routesFor(peer))).toEqual([])
 

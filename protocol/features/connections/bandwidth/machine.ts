@@ -18,7 +18,7 @@
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import type { Share } from '../../../core/base/traffic.ts'
 import { NEVER } from '../../../core/base/units.ts'
-import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
+import { LIVE_MS, PEER_FORWARD_FRACTION, SLOW_KBPS } from '../limits.ts'
 import { Bucket } from './bucket.ts'
 import { PeerState, UNLIMITED } from './peer-state.ts'
 import { SendQueue } from './send-queue.ts'
@@ -97,7 +97,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   #hasLimitedAnyPeer = false
 
   readonly #forwardingTotal = new Bucket()
-  /** The fraction of `peerForwardKbps` that currently applies. */
+  /** The fraction of a receiver's forwarding limit that currently applies. */
   #peerForwardFactor = 1
   /** The bytes forwarded since `#adaptedAtMs`. */
   #forwardedBytes = 0
@@ -404,15 +404,18 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   /** Returns true if the forwarding limits have room for these bytes. It does not reserve them. */
   mayForward(peer: string, bytes: number, nowMs: number): boolean {
     const { forwardingBucket } = this.#getOrAddPeer(peer)
-    const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
+    const { forwardKbps, burstMs } = this.#config.settings
     this.#adaptForwarding(nowMs)
 
-    const peerKbps = peerForwardKbps * this.#peerForwardFactor
     const isOverLimit =
       this.#forwardingTotal.readyAtMs(bytes, forwardKbps, burstMs) > nowMs ||
-      forwardingBucket.readyAtMs(bytes, peerKbps, burstMs) > nowMs
+      forwardingBucket.readyAtMs(bytes, this.#peerForwardKbps, burstMs) > nowMs
 
     return !isOverLimit
+  }
+
+  get #peerForwardKbps(): number {
+    return this.#config.settings.forwardKbps * PEER_FORWARD_FRACTION * this.#peerForwardFactor
   }
 
   /** Counts the bytes towards both limits, or returns false if they do not fit. */
@@ -422,9 +425,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     }
 
     const { forwardingBucket } = this.#getOrAddPeer(peer)
-    const { forwardKbps, peerForwardKbps } = this.#config.settings
+    const { forwardKbps } = this.#config.settings
     this.#forwardingTotal.take(bytes, forwardKbps, nowMs)
-    forwardingBucket.take(bytes, peerForwardKbps * this.#peerForwardFactor, nowMs)
+    forwardingBucket.take(bytes, this.#peerForwardKbps, nowMs)
     this.#forwardedBytes += bytes
 
     return true

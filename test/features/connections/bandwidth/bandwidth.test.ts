@@ -121,10 +121,11 @@ describe('the bandwidth limiter', () => {
   })
 
   it('shrinks the per-peer forwarding limit under load, and restores it afterwards', () => {
-    const sender = new Sender({ forwardKbps: 800, peerForwardKbps: 800 })
+    const sender = new Sender({ forwardKbps: 800 })
     const carriedIn = (seconds: number) => {
       for (let step = 0; step < seconds * 10; step++) {
-        sender.send(20, { forOthers: true })
+        sender.send(10, { peer: 'a', forOthers: true })
+        sender.send(10, { peer: 'b', forOthers: true })
         sender.run(100)
       }
 

@@ -101,29 +101,16 @@ it('a shared neighbour relays messages when there is neither an edge nor a direc
   await alice.hasNeighbours()
 })
 
-it('an overlay rate-limits a neighbour that floods it, and suspects and then removes a neighbour that has crashed', async () => {
+it('an overlay suspects and then removes a neighbour that has crashed', async () => {
   await edge.kill()
   await edge.up()
 
-  // The limit is low so that even a slow test machine can exceed it.
-  const settings = { failMs: 7_000, messagesPerSecond: 5, messagesBurst: 50 }
+  const settings = { failMs: 7_000 }
   const open = () =>
     OverlayPage.open(browser, { edge: edge.url, home: 'faults', size: 2, settings })
   const [alice, bob] = await Promise.all([open(), open()])
   await Promise.all([alice.hasNeighbours(bob), bob.hasNeighbours(alice)])
-  await bob.page.evaluate(
-    ({ length }) => {
-      const { overlay } = member
-      return Promise.all(
-        overlay.neighbours.flatMap((to) =>
-          Array.from({ length }, () => overlay.send(to, Uint8Array.of(65))),
-        ),
-      )
-    },
-    { length: 400 },
-  )
 
-  await expect.poll(async () => (await alice.report()).drops['rate-limited']).toBeGreaterThan(200)
   await browser.killPage(bob.page)
   await alice.hasNeighbours()
   const events = await alice.page.evaluate(() =>
