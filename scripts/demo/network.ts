@@ -28,7 +28,7 @@ export const PATIENT = { timeoutMs: DEADLINE_MS }
 export const TIERS = {
   server: { count: 4, settings: {} },
   desktop: { count: 4, settings: {} },
-  phone: { count: 16, settings: { mode: 'light', serverLinksMin: 2, serverLinksMax: 3 } },
+  phone: { count: 16, settings: { mode: 'light', linksMin: 2, linksMax: 3 } },
 } as const satisfies Record<Tier, { count: number; settings: Partial<ConnectionSettings> }>
 
 /**

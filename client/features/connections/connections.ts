@@ -15,6 +15,7 @@ import {
   DEFAULTS,
   NUMBERS,
   RATES,
+  SERVER_DEFAULTS,
   SETTING_RANGES,
 } from '../../../protocol/features/connections/settings.ts'
 import {
@@ -25,6 +26,7 @@ import {
   type FeatureHost,
   getLinks,
   getLinkTuning,
+  isServer,
   nowMs,
   setAlarm,
 } from '../../host/index.ts'
@@ -44,7 +46,7 @@ export interface JoinedOverlay {
 export class Connections {
   readonly host: FeatureHost
   /** Shared with `pool`, `traffic` and `circuits`, so `configure` changes it in place. */
-  readonly settings: ConnectionSettings = { ...DEFAULTS }
+  readonly settings: ConnectionSettings = { ...(isServer() ? SERVER_DEFAULTS : DEFAULTS) }
   readonly pool: Pool
   readonly traffic: Traffic
   readonly circuits: Circuits
@@ -270,7 +272,6 @@ const ORDERED_PAIRS = [
   ['degreeLow', 'degree'],
   ['degree', 'degreeHigh'],
   ['linksMin', 'linksMax'],
-  ['serverLinksMin', 'serverLinksMax'],
   ['suspectMs', 'failMs'],
   ['hubsMin', 'hubsMax'],
   ['hubReleasePercent', 'hubPromotePercent'],

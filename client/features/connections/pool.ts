@@ -17,7 +17,6 @@ import {
   type FeatureHost,
   getLinks,
   getLinkTuning,
-  isServer,
   MachineRunner,
   nowMs,
   oncePerMicrotask,
@@ -60,7 +59,6 @@ export class Pool {
     this.#circuits = circuits
     this.#machine = new ConnectionManager({
       settings,
-      isServer: isServer(),
       links: () => this.#reportLinks(),
       leastUseful: (holderId, endpointKeys) => {
         const listener = this.#holders.get(holderId)?.listener

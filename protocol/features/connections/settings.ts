@@ -79,17 +79,16 @@ export const NUMBERS = {
 
   /**
    * Number of links that each feature is guaranteed even in a full pool. It is also the number of
-   * links that a light peer opens in each overlay.
+   * links that a light browser opens in each overlay, and the fewest that a server keeps there. On
+   * a server, the default is 8.
    */
   linksMin: 3,
   /**
    * The size of the connection pool. Each direct connection takes about a megabyte of memory. Links
    * to the members of your rooms count, but have a limit of their own, and are not closed for this.
+   * On a server, the default is 50.
    */
   linksMax: 24,
-  /** These replace `linksMin` and `linksMax` outside a browser. */
-  serverLinksMin: 8,
-  serverLinksMax: 50,
   /** Timeout for opening a link. The default is a little longer than one WebRTC attempt. */
   connectTimeoutMs: 18_000,
   /**
@@ -158,14 +157,8 @@ export const NUMBERS = {
 
   // ---- latency clusters -------------------------------------------------------------------------
 
-  /**
-   * A latency cluster has at least `clusterSizeMin` members, and no estimated round trip between
-   * two of them exceeds `clusterDiameterMs`.
-   */
-  clusterSizeMin: 5,
+  /** The longest estimated round trip between two members of a latency cluster. */
   clusterDiameterMs: 50,
-  /** A hub links to the hubs of other clusters only if they are within this round trip. */
-  interClusterMs: 200,
   /** The range for the number of hubs in each cluster. */
   hubsMin: 2,
   hubsMax: 12,
@@ -212,3 +205,5 @@ export const DEFAULTS: ConnectionSettings = {
   ...DEFAULT_CHOICES,
   supernodes: [],
 }
+
+export const SERVER_DEFAULTS: ConnectionSettings = { ...DEFAULTS, linksMin: 8, linksMax: 50 }

@@ -25,7 +25,6 @@ class Pool {
   constructor(settings: Partial<ConnectionSettings> = {}) {
     this.#machine = new ConnectionManager({
       settings: { ...DEFAULTS, ...settings },
-      isServer: false,
       links: () =>
         [...this.links.values()].map((link) =>
           this.silent.has(link.peer) ? link : { ...link, receivedAtMs: this.#nowMs },

@@ -39,7 +39,6 @@ export interface LinkReport {
 
 interface ManagerConfig {
   readonly settings: ConnectionSettings
-  readonly isServer: boolean
   /** Returns all of the client's links, including those that the manager did not open. */
   readonly links: () => Iterable<LinkReport>
   /**
@@ -96,8 +95,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   get linksMax(): number {
-    const { linksMax, serverLinksMax } = this.#config.settings
-    return this.#config.isServer ? serverLinksMax : linksMax
+    return this.#config.settings.linksMax
   }
 
   get wakeAtMs(): number | undefined {
@@ -304,8 +302,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   // ---- the pool's size --------------------------------------------------------------------------
 
   get #guaranteedPerHolder(): number {
-    const { linksMin, serverLinksMin } = this.#config.settings
-    return this.#config.isServer ? serverLinksMin : linksMin
+    return this.#config.settings.linksMin
   }
 
   /**

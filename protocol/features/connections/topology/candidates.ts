@@ -19,6 +19,9 @@ import type { OverlayMember, Slot, TopologyEffect } from './types.ts'
 /** A candidate is clearly better than a neighbour if its score is higher by this fraction. */
 const REPLACEMENT_MARGIN = 0.2
 
+/** A hub links to the hubs of other clusters only within this round trip, as in DAA's design. */
+const INTER_CLUSTER_MS = 200
+
 /**
  * How long we stay away from a temporary group that was empty twice in a row. That is normal in a
  * large topic of which few subscribers are in the mesh.
@@ -337,7 +340,7 @@ export function isClusterLink(
   { from, to }: { readonly from: OverlayMember; readonly to: OverlayMember },
   roundTripMs: number | undefined,
 ): boolean {
-  const { interClusterMs, clusterDiameterMs } = slots.settings
+  const { clusterDiameterMs } = slots.settings
   const homeGroup = slots.home
   const isHub = ({ peer }: OverlayMember) => slots.roleIn(homeGroup, peer) === 'hub'
 
@@ -348,7 +351,7 @@ export function isClusterLink(
 
   const isSameCluster = fromCluster === slots.clusterByPeer?.get(to.peer)
   if (isHub(from)) {
-    return !isSameCluster && roundTripMs <= interClusterMs
+    return !isSameCluster && roundTripMs <= INTER_CLUSTER_MS
   }
 
   // Clusters are formed from estimated round trips, so we allow a measured one to be twice the

@@ -21,6 +21,8 @@ const HUB_FRACTION = 0.2
  */
 const STABLE_FRACTION = 0.05
 const STABLE_AGE_MS = 10 * MINUTE_MS
+/** Fewer peers than this form no latency cluster, as in DAA's design. */
+const CLUSTER_SIZE_MIN = 5
 
 /**
  * Caches the `Group` of each roster array. In large simulations, many topology machines are given
@@ -85,8 +87,8 @@ export class Group {
     const isStar = shape === 'star'
 
     // The key must list every setting that `findClusters` and `#ranks` read.
-    const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
-    const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
+    const { clusterDiameterMs, hubsMin, hubsMax, supernodes } = settings
+    const key = [isStar, clusterDiameterMs, hubsMin, hubsMax, supernodes].join()
 
     return this.#lastClusters.get(key, () => {
       const ranked = [...this.#ranks(settings).keys()]
@@ -144,7 +146,7 @@ export interface Cluster {
 
 /**
  * Returns each member's cluster, by peer. Members that are too far from the others to form a
- * cluster of `clusterSizeMin` belong to none.
+ * cluster of `CLUSTER_SIZE_MIN` belong to none.
  *
  * `rankedPeers` lists the peers that are eligible as hubs, best first: the application's preferred
  * peers, and then the rest from oldest to youngest.
@@ -164,7 +166,7 @@ function findClusters(
 
   const clusterByPeer = new Map<string, Cluster>()
   for (const members of clusterByRoundTrip(placed, distanceMs, settings.clusterDiameterMs)) {
-    if (members.length < settings.clusterSizeMin) {
+    if (members.length < CLUSTER_SIZE_MIN) {
       continue
     }
 

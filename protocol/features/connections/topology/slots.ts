@@ -344,10 +344,10 @@ function limitsFor(self: OverlayMember, role: Role, settings: ConnectionSettings
 
 function serverLimits(settings: ConnectionSettings): ForwarderLimits {
   return {
-    forwardersMin: settings.serverLinksMin,
-    forwardersMax: settings.serverLinksMax,
+    forwardersMin: settings.linksMin,
+    forwardersMax: settings.linksMax,
     regularTarget: SERVER_DEGREE,
-    regularMax: settings.serverLinksMax,
+    regularMax: settings.linksMax,
   }
 }
 

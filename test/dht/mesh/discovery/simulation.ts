@@ -47,7 +47,6 @@ export class Node {
       // Links never go silent in this simulation, so the connection manager's health checks are
       // turned off.
       settings: { ...DEFAULTS, suspectMs: 1e9, failMs: 1e9 },
-      isServer: false,
       links: () =>
         [...this.linked.keys()].map((other) => ({
           peer: other.name,

@@ -17,7 +17,7 @@ const MINUTE_MS = 60_000
 function sites(
   sizes: readonly number[],
   settings: Partial<ConnectionSettings> = {},
-  misplaced = 0,
+  { misplaced = 0, apartMs = 110 } = {},
 ) {
   const world = new OverlayWorld({ clusters: 'on', ...settings })
   const peers = sizes.map((size, site) =>
@@ -28,7 +28,7 @@ function sites(
 
   const siteOf = ({ peer }: OverlayMember) => peers.findIndex((site) => site.includes(peer))
   world.roundTripMs = (a, b) =>
-    siteOf(a) === siteOf(b) ? 16 : Math.max(siteOf(a), siteOf(b)) === 2 ? 260 : 110
+    siteOf(a) === siteOf(b) ? 16 : Math.max(siteOf(a), siteOf(b)) === 2 ? 260 : apartMs
   world.announce()
   world.run(10 * MINUTE_MS)
   const hubs = (site: readonly string[]) =>
@@ -60,7 +60,7 @@ it('forms clusters that respect the diameter, contain every item once, and canno
 
 describe('latency clusters', () => {
   it('follow the measured round trips, even for peers whose reported location is wrong', () => {
-    const { world, peers, clusterOf } = sites([14, 14, 14], {}, 2)
+    const { world, peers, clusterOf } = sites([14, 14, 14], {}, { misplaced: 2 })
     for (const site of peers) {
       for (const peer of site) {
         expect(clusterOf(peer)).toEqual(site.toSorted())
@@ -70,23 +70,21 @@ describe('latency clusters', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('leave out a site that is smaller than `clusterSizeMin`, and span two sites if `clusterDiameterMs` allows it', () => {
+  it('leave out a site of fewer than five, and span two sites if `clusterDiameterMs` allows it', () => {
     const small = sites([12, 4])
     expect([small.clusterOf(small.peers[1][0] as string), small.world.reach()]).toEqual([
       undefined,
       1,
     ])
-    expect(
-      sites([12, 4], { clusterSizeMin: 4 }).clusterOf(small.peers[1][0] as string),
-    ).toHaveLength(4)
+    expect(sites([12, 5]).clusterOf(small.peers[1][0] as string)).toHaveLength(5)
     expect(
       sites([12, 4], { clusterDiameterMs: 150 }).clusterOf(small.peers[1][0] as string),
     ).toHaveLength(16)
   })
 
-  it('link each leaf to a hub of its own cluster, and link hubs to other clusters within `interClusterMs`', () => {
-    const bridges = (interClusterMs: number) => {
-      const { world, peers, hubs } = sites([14, 14, 14], { interClusterMs })
+  it('link each leaf to a hub of its own cluster, and link hubs to other clusters within 200 ms', () => {
+    const bridges = (apartMs: number) => {
+      const { world, peers, hubs } = sites([14, 14, 14], {}, { apartMs })
       const linksTo = (from: string[], to: string[]) =>
         from.flatMap((peer) => world.machine(peer).neighbours.filter((other) => to.includes(other)))
           .length
@@ -100,7 +98,7 @@ describe('latency clusters', () => {
       return linksTo(hubs(peers[0]), hubs(peers[1]))
     }
 
-    expect(bridges(200)).toBeGreaterThan(bridges(60))
+    expect(bridges(110)).toBeGreaterThan(bridges(230))
   })
 
   it('gain hubs as leaves join, oldest first, and release them after the leaves have gone', () => {

@@ -11,6 +11,7 @@ import type {
 import {
   type ConnectionSettings,
   DEFAULTS,
+  SERVER_DEFAULTS,
 } from '../../../../protocol/features/connections/settings.ts'
 import { Topology } from '../../../../protocol/features/connections/topology/machine.ts'
 import type {
@@ -79,7 +80,7 @@ export class OverlayWorld {
         new Topology({
           self,
           random: () => this.#random.below(1e9) / 1e9,
-          settings: this.settings,
+          settings: self.isServer ? SERVER_DEFAULTS : this.settings,
         }),
       )
 
