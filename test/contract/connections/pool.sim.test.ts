@@ -111,6 +111,17 @@ it('keeps a link that has an open stream, or on which messages only arrive', asy
   await expectDirectLinks(ada, [...partners.toSpliced(3, 1), newcomer])
 })
 
+it('frees a link although the room is busy with broadcasts and presence', async () => {
+  const { ada, partners, newcomer } = await useAllLinks()
+  await scene.wait(UNTIL_IDLE_MS)
+  await scene.run(ada, () => ada.room.updatePresence({ mood: 'busy' }))
+  await scene.run(ada, () => ada.room.channel('chat').send('hello, all'))
+  await scene.wait(5_000)
+
+  await send(ada, newcomer)
+  await expectDirectLinks(ada, [...partners.slice(1), newcomer])
+})
+
 it('keeps a held link however idle it is, until it is released', async () => {
   const { ada, partners, newcomer } = await useAllLinks()
   const held: Connections.HeldLink[] = []

@@ -161,7 +161,7 @@ describe('latency clusters', () => {
   })
 
   it('publish nothing by default, and withdraw their placements when they are turned off', () => {
-    expect(sites([12], { clusters: 'off' }).world.placements).toBe(0)
+    expect(sites([12], { clusters: 'off' }).world.rosterChanges).toBe(0)
     const { world, peers, hubs } = sites([12])
     Object.assign(world.settings, { clusters: 'off' })
     world.run(MINUTE_MS)

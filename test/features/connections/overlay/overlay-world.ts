@@ -4,10 +4,7 @@
 // This does not use test/sim/simulator.ts, because there are no future events to queue. Messages
 // arrive instantly, and the machines that are due wake together once a second.
 
-import type {
-  Placement,
-  TopologyMessage,
-} from '../../../../protocol/features/connections/frames.ts'
+import type { TopologyMessage } from '../../../../protocol/features/connections/frames.ts'
 import {
   type ConnectionSettings,
   DEFAULTS,
@@ -39,7 +36,7 @@ export class OverlayWorld {
   holds = 0
   grafts = 0
   visits = 0
-  placements = 0
+  rosterChanges = 0
   /** By default, a round trip follows from the locations that the edge reports. */
   roundTripMs = (a: OverlayMember, b: OverlayMember) => 30 + distanceKm(a.cell, b.cell) / 67
   readonly settings: ConnectionSettings
@@ -125,7 +122,7 @@ export class OverlayWorld {
       this.nowMs += 1_000
       eachSecond()
 
-      if (this.placements > 0) {
+      if (this.rosterChanges > 0) {
         this.#sendRosters()
       }
 
@@ -186,11 +183,11 @@ export class OverlayWorld {
     return reached.size / this.machines.size
   }
 
-  /** Publishes a placement. The new roster reaches the group within a second. */
-  #place(peer: string, placement: Placement | undefined): void {
-    const member = { ...(this.members.get(peer) as OverlayMember), placement }
+  /** Changes a member's entry. The new roster reaches the group within a second. */
+  #publish(peer: string, changes: Partial<OverlayMember>): void {
+    const member = { ...(this.members.get(peer) as OverlayMember), ...changes }
     this.members.set(peer, member)
-    this.placements++
+    this.rosterChanges++
     this.dispatch(peer, { kind: 'self', member })
   }
 
@@ -217,7 +214,11 @@ export class OverlayWorld {
     }
 
     if (effect.kind === 'publishPlacement') {
-      this.#place(from, effect.placement)
+      this.#publish(from, { placement: effect.placement })
+    }
+
+    if (effect.kind === 'reserves') {
+      this.#publish(from, { isForwarder: effect.areNeeded })
     }
 
     if (effect.kind === 'release' && !held.delete(effect.peer)) {

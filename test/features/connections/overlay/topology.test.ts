@@ -23,6 +23,11 @@ function settled(count: number, traits?: Parameters<OverlayWorld['add']>[1]) {
   return { world, peers, degrees: peers.map((peer) => world.machine(peer).neighbours.length) }
 }
 
+const PHONE = { isForwarder: false, isReserve: true }
+
+const countForwardingPhones = ({ members }: OverlayWorld) =>
+  [...members.values()].filter(({ isReserve, isForwarder }) => isReserve && isForwarder).length
+
 const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / values.length
 
 describe('the overlay topology', () => {
@@ -108,6 +113,26 @@ describe('the overlay topology', () => {
 
     expect(world.neighboursOf(peers[0] as string).length).toBeGreaterThanOrEqual(SERVER_DEGREE)
     expect(world.reach()).toBe(1)
+  })
+
+  it('reaches phones that share a provider, of which each desktop accepts only two', () => {
+    const { world } = settled(24, (i) => (i < 10 ? {} : { ...PHONE, network: 0 }))
+    expect([countForwardingPhones(world), world.reach()]).toEqual([14, 1])
+  })
+
+  it('relieves forwarding phones only once the desktops have slots to spare', () => {
+    const { world } = settled(21, (i) => (i < 5 ? {} : PHONE))
+    const addDesktop = () => {
+      world.add(1)
+      world.announce()
+      world.run(2 * MINUTE_MS)
+      expect(world.reach()).toBe(1)
+
+      return countForwardingPhones(world)
+    }
+
+    // Six desktops would be just enough for sixteen phones.
+    expect([addDesktop(), addDesktop(), addDesktop()]).toEqual([16, 16, 0])
   })
 
   it('changes shape a minute after it grows to 10 or 100 peers, or shrinks to 80 or 8 peers', () => {
