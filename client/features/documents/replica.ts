@@ -352,7 +352,7 @@ export class Replica {
 
   async #readContent(page: LogPage): Promise<number> {
     const { copy } = this.local
-    const opened = await this.#log.openPage(page, copy.rows)
+    const opened = await this.#log.openPage(page, copy.rows, { merge: mergeLog })
 
     // Accepting a checkpoint deletes the updates that it contains, so finding out only afterwards
     // that it damages a Y.Doc would lose them. We therefore try it on a scratch Y.Doc first.

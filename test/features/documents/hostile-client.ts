@@ -163,7 +163,7 @@ export class HostileClient extends Member {
   ): Promise<Outcome> {
     await this.catchUp()
 
-    const blob = isSealed ? await this.keys.seal('checkpoint', content) : content
+    const blob = isSealed ? await this.keys.sealCheckpoint(content) : content
     for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
       const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
       await this.request(documentFrame('upload', index, part))

@@ -146,6 +146,14 @@ export interface PageRows {
   readonly isOwnCheckpoint: boolean
 }
 
+interface PageOptions {
+  /** If false, all updates are empty. */
+  readonly decrypts?: boolean
+
+  /** Merges updates as the author of a checkpoint does. Without it, we download each checkpoint. */
+  readonly merge?: (updates: readonly Uint8Array[]) => Uint8Array | undefined
+}
+
 /** A signed entry, with the encrypted content that it names if that is too large for it. */
 export interface Upload {
   readonly entry: LogEntry
@@ -288,7 +296,7 @@ export class LogConnection {
     position: LogPosition,
     schema: number,
   ): Promise<Upload | undefined> {
-    const blob = await this.#members.keys?.seal('checkpoint', update)
+    const blob = await this.#members.keys?.sealCheckpoint(update)
     if (blob === undefined) {
       return undefined
     }
@@ -341,14 +349,21 @@ export class LogConnection {
 
   /**
    * Verifies and decrypts a page that follows our `rows`, or that replaces them if it is a restart.
-   * Without `decrypts`, all updates are empty.
    */
-  async openPage(page: LogPage, rows: readonly LogRow[], decrypts = true): Promise<PageRows> {
+  async openPage(page: LogPage, rows: readonly LogRow[], options: PageOptions): Promise<PageRows> {
+    const { decrypts = true, merge } = options
     const { signatures, acl } = this.#members
+
+    // Unless the page is a restart, we have all the entries that its checkpoint replaces.
+    const rebuild = (lastSeq: number) => {
+      const replaced = rows.filter(({ seq }) => seq <= lastSeq)
+      return page.isRestart ? undefined : merge?.(replaced.map(({ update }) => update))
+    }
+
     const toRow = async (entry: LogEntry, position: LogPosition, previous?: Uint8Array) => {
       const { hash, signer, schema } = entry
       const isEmpty = !decrypts || acl.isVoid(entry)
-      const update = isEmpty ? NO_BYTES : await this.#decrypt(entry, position.seq)
+      const update = isEmpty ? NO_BYTES : await this.#decrypt(entry, position.seq, rebuild)
 
       // A digest may be a view of the entry's bytes, which the row must not hold on to.
       const { seq, digest } = position
@@ -467,8 +482,13 @@ export class LogConnection {
 
   /**
    * Every member treats content that does not decrypt as empty, so that it cannot block the log.
+   * `rebuild` returns what a checkpoint should contain, if we can tell.
    */
-  async #decrypt(entry: LogEntry, seq: number): Promise<Uint8Array> {
+  async #decrypt(
+    entry: LogEntry,
+    seq: number,
+    rebuild?: (lastSeq: number) => Uint8Array | undefined,
+  ): Promise<Uint8Array> {
     const ownBlob = this.#ownBlob
     if (ownBlob !== undefined && this.#isOwnBlob(entry)) {
       this.#ownBlob = undefined
@@ -479,6 +499,16 @@ export class LogConnection {
     const keys = epochs[acl.epochAt(entry.version)]
     if (keys === undefined) {
       throw new SyncFailure('unverified')
+    }
+
+    // The edge and every member that downloads a blob check it against this hash. If ours matches,
+    // we thus have exactly what they get. A hash of the content would only be the writer's claim.
+    const expected = entry.kind === 'checkpoint' ? rebuild?.(seq) : undefined
+    if (expected !== undefined) {
+      const { hash } = await this.#nameBlob(await keys.sealCheckpoint(expected))
+      if (equalBytes(hash, readBlobName(entry).hash)) {
+        return expected
+      }
     }
 
     const sealed = entry.kind === 'edit' ? entry.body : await this.#download(entry, seq)

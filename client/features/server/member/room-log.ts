@@ -586,7 +586,7 @@ export class RoomLog {
 
   async #readContent(connection: LogConnection, page: LogPage): Promise<void> {
     const decrypts = this.#purpose === 'content'
-    const { checkpoint, edits } = await connection.openPage(page, this.#rows, decrypts)
+    const { checkpoint, edits } = await connection.openPage(page, this.#rows, { decrypts })
 
     if (page.isRestart) {
       this.#rows = []

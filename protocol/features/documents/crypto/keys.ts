@@ -95,6 +95,18 @@ export class EpochKeys {
     return concat([nonce, ciphertext])
   }
 
+  /**
+   * Gives every member the same blob for the same update, so that they can check a checkpoint
+   * without downloading it. The nonce is a MAC of the update, so different updates are no more
+   * likely to share one than if it were random.
+   */
+  async sealCheckpoint(update: Uint8Array): Promise<Uint8Array> {
+    const nonceKey = await deriveDocumentKey(this.#suite, this.readKey, 'checkpoint nonce')
+    const mac = await this.#suite.hash.hmac(nonceKey, update)
+
+    return this.seal('checkpoint', update, mac.slice(0, SIZES.nonce))
+  }
+
   /** Resolves to undefined if the ciphertext is forged or was sealed for a different use. */
   async open(use: KeyUse, sealed: Uint8Array): Promise<Uint8Array | undefined> {
     if (sealed.length < SIZES.nonce + SIZES.tag) {

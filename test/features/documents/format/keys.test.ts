@@ -1,4 +1,4 @@
-// Tests key envelopes and live edits with the real algorithms.
+// Tests key envelopes, live edits and checkpoints with the real algorithms.
 
 import { expect, it } from 'vitest'
 import { concat, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
@@ -95,4 +95,14 @@ it('refuses truncated live edits without throwing', async () => {
       expect(await keys.openLive(frame.subarray(0, length))).toBeUndefined()
     }
   }
+})
+
+it('seals a checkpoint alike for all members, with a MAC of the content as its nonce', async () => {
+  const blob = await adasKeys.sealCheckpoint(update)
+  expect(await bobsKeys.sealCheckpoint(update)).toEqual(blob)
+  expect(await bobsKeys.open('checkpoint', blob)).toEqual(update)
+
+  const label = utf8('waypost/1 document checkpoint nonce')
+  const mac = await suite.hash.hmac(await suite.hash.hmac(adasKeys.readKey, label), update)
+  expect(blob.slice(0, SIZES.nonce)).toEqual(mac.slice(0, SIZES.nonce))
 })

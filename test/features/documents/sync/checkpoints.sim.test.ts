@@ -7,6 +7,7 @@ import { encode, u64 } from '../../../../protocol/core/base/formats/codec.ts'
 import { KIB, MIB } from '../../../../protocol/core/base/units.ts'
 import { RESTORE_WINDOW_MS } from '../../../../protocol/features/documents/compaction.ts'
 import {
+  checkpointBody,
   encodedSize,
   KEY_ENVELOPE_BYTES,
   parseLogEntry,
@@ -21,7 +22,7 @@ import { type DocumentCopy, openCopy } from '../../../sim/clients/document-copy.
 import { DAY, errorCode, MINUTE, SECOND } from '../../../sim/clients/team.ts'
 import { HostileClient } from '../hostile-client.ts'
 import { EMPTY_UPDATE, harmfulUpdate, updateOf } from '../hostile-updates.ts'
-import { crash, frameKind, startScene, sync, type } from '../scene.ts'
+import { crash, frameKind, type Scene, startScene, sync, type } from '../scene.ts'
 
 async function setUp(vars: Record<string, unknown> = {}) {
   const { scene, team, log, ada } = await startScene({ vars })
@@ -46,6 +47,19 @@ async function setUp(vars: Record<string, unknown> = {}) {
 async function textAt(admin: DocumentCopy, dateMs: number): Promise<string> {
   const version = await admin.run((document) => document.versionAt(new Date(dateMs)))
   return version.doc.getText().toString()
+}
+
+/** Counts the parts of checkpoints that these members' devices request from now on. */
+function countDownloads(scene: Scene, ...copies: DocumentCopy[]) {
+  const downloads = { count: 0 }
+  for (const copy of copies) {
+    scene.wire(copy).toEdge = (frame, pass) => {
+      downloads.count += frameKind(frame) === 'downloadCheckpoint' ? 1 : 0
+      pass(frame)
+    }
+  }
+
+  return downloads
 }
 
 describe('compaction', () => {
@@ -137,6 +151,121 @@ describe('compaction', () => {
     phone.device.goOffline()
 
     expect((await openCopy(phone, scene.url)).text).toHaveLength(MIB)
+  })
+})
+
+describe("a member that has all of a checkpoint's entries", () => {
+  it('does not download it, whoever has made it', async () => {
+    const { scene, team, log, ada, mallory, openPhone } = await setUp({
+      TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4,
+    })
+    const bob = await scene.admit('bob', 'write')
+    const eve = await scene.admit('eve', 'read')
+    const downloads = countDownloads(scene, ada, bob, eve)
+    await mallory.appendEdit(Uint8Array.of(200))
+
+    for (const writer of [ada, bob, ada]) {
+      const seqBefore = log.checkpoint.seq
+      await team.advance(REMOVAL_PAUSE_MS + SECOND)
+      await type(writer, 'ab')
+      await writer.run(({ doc }) => doc.getText().delete(0, 1))
+      await type(writer, 'cd')
+      await team.until(() => log.checkpoint.seq > seqBefore)
+    }
+
+    await sync(ada, bob, eve)
+    expect(downloads.count).toBe(0)
+
+    await crash(eve)
+    expect((await scene.open('eve')).text).toBe('dabcdabcd')
+    expect((await openPhone()).text).toBe('dabcdabcd')
+  })
+
+  it('does not download it on returning with later entries, after the keys have changed', async () => {
+    const { scene, ada, mallory, forge, stateOf } = await setUp()
+    const bob = await scene.admit('bob', 'read')
+    await type(ada, ['good'])
+    const firstEntry = stateOf(ada)
+    await type(ada, '!')
+    await crash(bob)
+
+    await forge(firstEntry, { index: 0 })
+    await scene.remove(mallory)
+    const downloads = countDownloads(scene, bob)
+
+    expect([(await scene.open('bob')).text, downloads.count]).toEqual(['good!', 0])
+  })
+
+  const textBy = (client: number, text: string) =>
+    updateOf(client, (doc) => doc.getText().insert(0, text))
+  const good = textBy(1, 'good')
+
+  /** Mallory replaces a log that says "good", while Ada is online. */
+  async function witness(content: Uint8Array, isSealed = true) {
+    const steps = await setUp()
+    const { scene, team, ada, mallory, forge } = steps
+    await mallory.appendEdit(good)
+    const goodAtMs = team.world.nowMs
+    const downloads = countDownloads(scene, ada)
+
+    await forge(content, { isSealed })
+    await team.advance(MINUTE)
+
+    return { ...steps, downloads, goodAtMs }
+  }
+
+  it.each([
+    { what: 'leaves out content', content: textBy(1, 'go') },
+    { what: 'cannot be decrypted', content: new Uint8Array(50), isSealed: false },
+    { what: 'is malformed', content: Uint8Array.of(200) },
+    { what: 'breaks Yjs', content: Y.mergeUpdates([good, harmfulUpdate()]) },
+  ])('downloads one that $what, and repairs it', async ({ what, content, isSealed }) => {
+    const { scene, team, ada, downloads, openPhone } = await witness(content, isSealed)
+    expect([downloads.count, ada.text, ada.document.error]).toEqual([1, 'good', undefined])
+    await crash(ada)
+
+    // Such a checkpoint damages a new device's copy until it is opened again.
+    if (what === 'breaks Yjs') {
+      scene.expectsBrokenYjs = true
+      const tab = await scene.openTab(team.device('ada', 'phone'))
+      await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, scene.url))
+      await team.advance(5 * SECOND)
+      tab.crash()
+    }
+
+    expect((await openPhone()).text).toBe('good')
+  })
+
+  it('shows the content that it adds, as a newcomer does', async () => {
+    const { ada, openPhone } = await witness(textBy(1, 'goodbye'))
+
+    expect([ada.text, (await openPhone()).text]).toEqual(['goodbye', 'goodbye'])
+  })
+
+  it('shows the content that it swaps after reopening, so that an admin can notice', async () => {
+    const { scene, ada, openPhone, goodAtMs } = await witness(textBy(1, 'evil'))
+    await crash(ada)
+    const reopened = await scene.open('ada')
+
+    expect([reopened.text, (await openPhone()).text]).toEqual(['evil', 'evil'])
+    expect(await textAt(reopened, goodAtMs)).toBe('good')
+  })
+
+  it('can rely on its hash, because the edge stores no other blob under it', async () => {
+    const { scene, team, log, mallory } = await setUp()
+    await mallory.appendEdit(good)
+    await team.advance(REMOVAL_PAUSE_MS + SECOND)
+
+    const claimed = await mallory.keys.sealCheckpoint(good)
+    const name = { hash: await scene.suite.hash.sha256(claimed), length: claimed.length }
+    const entry = await mallory.sign('checkpoint', checkpointBody(name, log.head))
+    const appendWith = async (blob: Uint8Array) => {
+      await mallory.request(documentFrame('upload', 0, blob))
+      return mallory.append(entry)
+    }
+
+    const swapped = await mallory.keys.sealCheckpoint(textBy(1, 'evil'))
+    expect([await appendWith(swapped), await appendWith(claimed)]).toEqual(['needs-blob', 'ok'])
   })
 })
 
