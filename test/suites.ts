@@ -32,7 +32,7 @@ const LONGER = [
   'connections/{limits.sim,topology}',
   'contract/{durability,readiness,devices,outcomes}.sim',
   'project/refused-writes.sim',
-  'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',
+  'contract/rooms/{audience,delivery,membership,priorities,recipients,timeouts}.sim',
   'core/success.worker',
   'dag/dag.sim',
   'dht/{mesh.sim,discovery}',
