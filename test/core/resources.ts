@@ -6,6 +6,7 @@ import type { Resources } from '../support/released.ts'
 export const LINK: Resources = [
   'waitingMessages',
   'unsettledBytes',
+  { '#lanes.*.flow': ['bytesInFlight'] },
   { '#options.received.lanes.*': ['#early', '#earlyBytes', '#unreadBytes'] },
 ]
 

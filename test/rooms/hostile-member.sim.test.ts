@@ -9,7 +9,7 @@ import { MIB } from '../../protocol/core/base/units.ts'
 import { encodeMessage, withPosition } from '../../protocol/core/channels/messages.ts'
 import type { AeadKey } from '../../protocol/core/crypto/suite.ts'
 import { LANES } from '../../protocol/core/link/frames.ts'
-import { FRAGMENT_BYTES_MAX } from '../../protocol/core/link/limits.ts'
+import { BUSY_BYTES } from '../../protocol/core/link/limits.ts'
 import { SERVICE_ROOM } from '../../protocol/core/wire/frame-registry.ts'
 import {
   ROOM_MESSAGE,
@@ -42,16 +42,24 @@ function measureBuffers(): number {
   return process.memoryUsage().arrayBuffers
 }
 
-/** Makes the member's links hold back the last fragment of each message. */
-function neverFinish(member: Member): void {
-  const createGate = () => (bytes: number) => bytes === FRAGMENT_BYTES_MAX
+/** Makes the member's links hold back short messages, and the end of those with this size. */
+function neverFinish(member: Member, messageBytes: number): void {
+  const createGate = () => {
+    let askedBytes = 0
+
+    return (bytes: number) => {
+      askedBytes += bytes
+      return bytes >= BUSY_BYTES && askedBytes < messageBytes
+    }
+  }
+
   Object.assign(clientOf(member).links.settings, { shaper: { createGate, countMessage() {} } })
 }
 
 /** Each prepares a member, and returns a large message that its receiver cannot deliver. */
 const ATTACKS = {
   async 'never end'(eve: Member) {
-    neverFinish(eve)
+    neverFinish(eve, LARGE_BYTES)
     return ['messages', new Uint8Array(LARGE_BYTES)] as const
   },
 
@@ -134,7 +142,7 @@ it('a blocked member pins next to nothing', async () => {
   const bytes = new Uint8Array(3 * MIB)
   const bytesBefore = measureBuffers()
 
-  neverFinish(eve)
+  neverFinish(eve, bytes.length)
   for (const lane of LANES) {
     watch(eve.tab, () => linkOf(eve, ada).send(lane, bytes))
   }

@@ -62,7 +62,8 @@ type Gate = (bytes: number) => boolean
 
 /**
  * The bytes that a lane has been granted but has not sent. They belong to the lane rather than to a
- * message, so that a message that times out while it waits does not waste its grant.
+ * message, so that a message that times out while it waits does not waste its grant. Each priority
+ * has its own, so that an urgent message does not wait for the grant of one that it overtakes.
  */
 interface LaneCredit {
   bytes: number
@@ -218,7 +219,7 @@ export class Traffic implements StreamShaper {
     }
 
     const request = { kind: 'fragment', peer, share, priority } as const
-    const credit = this.#getOrAddCredit(link, lane)
+    const credit = this.#getOrAddCredit(link, `${lane} ${priority}`)
 
     return (bytes) => {
       if (credit.bytes < bytes && !credit.isAwaitingGrant && !this.#host.signal.aborted) {
@@ -236,12 +237,12 @@ export class Traffic implements StreamShaper {
     }
   }
 
-  #getOrAddCredit(link: Endpoint, lane: string): LaneCredit {
+  #getOrAddCredit(link: Endpoint, key: string): LaneCredit {
     const credits = this.#credits.get(link) ?? {}
     this.#credits.set(link, credits)
-    credits[lane] ??= { bytes: 0, isAwaitingGrant: false }
+    credits[key] ??= { bytes: 0, isAwaitingGrant: false }
 
-    return credits[lane]
+    return credits[key]
   }
 
   /** Asks for more credit. The grant wakes the link, which then calls its gate again. */

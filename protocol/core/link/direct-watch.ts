@@ -2,7 +2,8 @@
 // changes its network, so we ping it: often while it carries something, and rarely when it is idle.
 //
 // It is *silent* when several pings in a row have had no answer. Counting pings, instead of time,
-// keeps a page that was frozen itself from blaming the carrier.
+// keeps a page that was frozen itself from blaming the carrier. An answer also waits behind the
+// messages in both directions, so a carrier that is busy with them gets more time.
 
 import { NEVER } from '../base/units.ts'
 import { type LinkSettings, PATH_PING_MS } from './limits.ts'
@@ -10,7 +11,9 @@ import { type LinkSettings, PATH_PING_MS } from './limits.ts'
 const UNANSWERED_PINGS_MAX = 3
 
 /** The interval between pings while we are sending, and the shortest wait for an answer. */
-const BUSY_PING_MS = 300
+const SENDING_PING_MS = 300
+/** The same for a busy carrier, whose uplink may hold a burst for each member of a room. */
+const BUSY_PING_MS = 1_000
 const SILENT_PING_MS = 1_000
 
 /** Many NATs forget a UDP mapping after 30 seconds. */
@@ -28,6 +31,7 @@ export class DirectWatch {
   #answeredAtMs: number
   #usedAtMs: number
   #unansweredPings = 0
+  #isBusy = false
 
   /** A carrier that a feature holds never counts as idle. */
   constructor(settings: LinkSettings, isHeld: () => boolean, nowMs: number) {
@@ -47,7 +51,7 @@ export class DirectWatch {
     }
 
     if (this.#unansweredPings > 0 || this.#usedAtMs > this.#pingedAtMs) {
-      return Math.max(BUSY_PING_MS, 1.5 * (this.roundTripMs ?? 0))
+      return Math.max(this.#isBusy ? BUSY_PING_MS : SENDING_PING_MS, 1.5 * (this.roundTripMs ?? 0))
     }
 
     const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
@@ -63,6 +67,11 @@ export class DirectWatch {
   /** Call this when the carrier takes data, or when there is reason to doubt it. */
   onUsed(nowMs: number): void {
     this.#usedAtMs = nowMs
+  }
+
+  /** Call this when the next answer may have to wait behind messages. */
+  onBusy(): void {
+    this.#isBusy = true
   }
 
   /** Returns true if a ping is due, and counts it as sent. */
@@ -88,11 +97,12 @@ export class DirectWatch {
   onAnswer(nowMs: number, roundTripMs?: number): void {
     this.#answeredAtMs = nowMs
     this.#unansweredPings = 0
+    this.#isBusy = false
     this.silentSinceMs = undefined
 
     // An answer may have waited for a frozen page, so a single one must not count for too much.
     if (roundTripMs !== undefined) {
-      const plausibleMs = 2 * (this.roundTripMs ?? NEVER) + BUSY_PING_MS
+      const plausibleMs = 2 * (this.roundTripMs ?? NEVER) + SENDING_PING_MS
       this.roundTripMs = smoothed(this.roundTripMs, Math.min(roundTripMs, plausibleMs))
     }
   }

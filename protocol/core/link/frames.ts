@@ -1,5 +1,6 @@
 // What a link hands to its carriers, and what is inside a sealed frame. WIRE.md has examples.
 
+import { PRIORITIES } from '../base/containers/priority-queue.ts'
 import * as t from '../base/formats/basic-codecs.ts'
 import { u64 } from '../base/formats/codec.ts'
 import { REJECTION } from '../wire/frame-registry.ts'
@@ -57,6 +58,8 @@ export const PART = t.union({
     lane,
     base,
     number: u64,
+    /** The fragments of messages with different priorities may alternate. */
+    priority: t.oneOf(...PRIORITIES),
     /** Where it belongs in its message. An `erased` fragment only takes up its number. */
     place: t.oneOf('only', 'first', 'middle', 'last', 'erased'),
     data: t.sized(t.rest),

@@ -1,20 +1,29 @@
 // The receiving half of a lane. It puts fragments in order, drops repeats, and joins them into
-// messages. A message is acknowledged only once it is settled. It counts against the sender's
-// window until it has been read.
+// messages, one of each priority at a time. A message is acknowledged only once it is settled. It
+// counts against the sender's window until it has been read.
 
+import type { Priority } from '../base/containers/priority-queue.ts'
 import { concat } from '../base/formats/bytes.ts'
 import type { PathName } from '../base/traffic.ts'
+import { KIB } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { Lane, PartOf } from './frames.ts'
 import {
+  BUSY_BYTES,
   LINK_OVERHEAD_BYTES,
   LINK_WINDOW_BYTES,
   LINK_WINDOW_FRAGMENTS,
   WRAPPED_MESSAGE_BYTES_MAX,
 } from './limits.ts'
 
-/** An honest sender stops when the window closes, but may just have finished a large message. */
+/**
+ * An honest sender stops when the window closes, but may just have finished a large message. If it
+ * has finished several at once, it has to repeat what we drop.
+ */
 const UNREAD_BYTES_MAX = WRAPPED_MESSAGE_BYTES_MAX + 2 * LINK_WINDOW_BYTES
+
+/** A shorter fragment counts this much towards its message's size, so that none is free. */
+const PIECE_BYTES_MIN = KIB
 
 /** A whole message, and the number of its last fragment. */
 export interface IncomingMessage {
@@ -32,9 +41,8 @@ export class IncomingLane {
   readonly #early = new Map<number, PartOf<'fragment'>>()
   #earlyBytes = 0
 
-  /** The fragments of the incomplete message. Undefined if we lack its beginning. */
-  #pieces: Uint8Array[] | undefined
-  #pieceBytes = 0
+  /** The fragments of each priority's incomplete message, unless we lack its beginning. */
+  readonly #incomplete = new Map<Priority, { readonly pieces: Uint8Array[]; bytes: number }>()
 
   /** The messages that have not been accepted, ordered by number. */
   readonly #unaccepted = new Map<number, Rejection | 'undecided'>()
@@ -46,6 +54,8 @@ export class IncomingLane {
   #token: number | undefined
   /** The fragments below this number are no reason to acknowledge at once. */
   #mayWaitBelow = 0
+  /** What has arrived since the last acknowledgement. Its sender thinks that it is in flight. */
+  #unreportedBytes = 0
   #lastAck = { unsettled: 0, windowBytes: LINK_WINDOW_BYTES }
 
   constructor(lane: Lane) {
@@ -54,7 +64,7 @@ export class IncomingLane {
 
   /** What `dropFragments` would free. */
   get fragmentBytes(): number {
-    return this.#earlyBytes + (this.#pieces ? this.#pieceBytes : 0)
+    return [...this.#incomplete.values()].reduce((sum, { bytes }) => sum + bytes, this.#earlyBytes)
   }
 
   /** Returns the messages that are complete now, or undefined if the sender ignores its window. */
@@ -132,12 +142,14 @@ export class IncomingLane {
     const hasReopened = windowBytes > last.windowBytes + LINK_WINDOW_BYTES / 4
     const delayedBelow = isDelayOver ? 0 : this.#mayWaitBelow
     const hasSettledMore = unsettled > Math.max(last.unsettled, this.#base, delayedBelow)
-    if (this.#token === undefined && !hasSettledMore && !hasReopened) {
+    const holdsUpSender = this.#lane !== 'streams' && this.#unreportedBytes >= BUSY_BYTES
+    if (this.#token === undefined && !hasSettledMore && !hasReopened && !holdsUpSender) {
       return undefined
     }
 
     const token = this.#token ?? 0
     this.#token = undefined
+    this.#unreportedBytes = 0
     this.#lastAck = { unsettled, windowBytes }
 
     const missing = this.#missing
@@ -150,7 +162,7 @@ export class IncomingLane {
   dropFragments(): void {
     this.#early.clear()
     this.#earlyBytes = 0
-    this.#pieces = undefined
+    this.#incomplete.clear()
   }
 
   /** Forgets what the sender no longer cares about, and stops waiting for what it has given up. */
@@ -190,39 +202,45 @@ export class IncomingLane {
     if (fragment !== undefined) {
       this.#early.delete(this.#missing++)
       this.#earlyBytes -= fragment.data.length
+      this.#unreportedBytes += fragment.data.length + LINK_OVERHEAD_BYTES
     }
 
     return fragment
   }
 
-  /** Adds a fragment to the incomplete message, and that to `messages` if this completes it. */
-  #append({ number, place, data }: PartOf<'fragment'>, messages: IncomingMessage[]): void {
-    // If the message before this one is incomplete, its sender has given it up.
+  /** Adds a fragment to its message, and that to `messages` if this completes it. */
+  #append(fragment: PartOf<'fragment'>, messages: IncomingMessage[]): void {
+    const { number, priority, place, data } = fragment
+
+    // If the previous message of this priority is incomplete, its sender has given it up.
     if (place === 'first' || place === 'only') {
-      this.#pieces = []
-      this.#pieceBytes = 0
+      this.#incomplete.set(priority, { pieces: [], bytes: 0 })
     }
 
     const isLast = place === 'last' || place === 'only'
-    this.#pieces?.push(isLast ? data : data.slice())
-    this.#pieceBytes += data.length + (isLast ? 0 : LINK_OVERHEAD_BYTES)
+    const message = this.#incomplete.get(priority)
 
-    if (place === 'erased' || this.#pieceBytes > WRAPPED_MESSAGE_BYTES_MAX) {
-      this.#pieces = undefined
+    if (message !== undefined) {
+      message.pieces.push(isLast ? data : data.slice())
+      message.bytes += Math.max(data.length, PIECE_BYTES_MIN)
+    }
+
+    const isLost = !message || place === 'erased' || message.bytes > WRAPPED_MESSAGE_BYTES_MAX
+    if (isLost || isLast) {
+      this.#incomplete.delete(priority)
     }
 
     if (!isLast) {
       return
     }
 
-    if (this.#pieces === undefined) {
+    if (isLost) {
       this.#unaccepted.set(number, 'overloaded')
       return
     }
 
     // Streams copy their data out of a message at once, so theirs may be a view of its packet.
-    const whole = this.#lane === 'streams' && place === 'only' ? data : concat(this.#pieces)
-    this.#pieces = undefined
+    const whole = this.#lane === 'streams' && place === 'only' ? data : concat(message.pieces)
     this.#unreadBytes += whole.length + LINK_OVERHEAD_BYTES
     this.#unaccepted.set(number, 'undecided')
     messages.push({ number, data: whole })

@@ -33,6 +33,12 @@ export const LINK_WINDOW_FRAGMENTS = 1_000
 /** What each fragment and each unread message counts against the window, besides its own bytes. */
 export const LINK_OVERHEAD_BYTES = 64
 
+/**
+ * A lane with this much in flight is *busy*: its own data may be what delays an answer. A receiver
+ * reports the arrival of this much without waiting for verdicts, so a sender must allow for more.
+ */
+export const BUSY_BYTES = 16 * KIB
+
 /** Direct connections are numbered. Only streams open further ones (../streams/README.md). */
 export const MAIN_CONNECTION = 0
 

@@ -12,6 +12,8 @@
 // 3. Each message is settled, unless the host cancels it.
 // 4. Memory is bounded by the windows, the largest message, and the host's limit on its queue.
 // 5. A `wake` at `wakeAtMs` always changes the state, so the machine cannot spin.
+// 6. Pacing holds a lane back only while it has fragments in flight, whose acknowledgement or probe
+//    lets it go on. It therefore needs no timer.
 
 import { backoffMs } from '../base/backoff.ts'
 import { BoundedMap } from '../base/containers/bounded-map.ts'
@@ -26,7 +28,7 @@ import type { Rejection } from '../wire/frame-registry.ts'
 import { DirectWatch, smoothed } from './direct-watch.ts'
 import { type CarrierChannel, LANES, type Lane, PACKET, PART, type Part } from './frames.ts'
 import { IncomingLane, type IncomingMessage } from './incoming-lane.ts'
-import { type LinkSettings, MAIN_CONNECTION, PACKET_BYTES_MAX } from './limits.ts'
+import { BUSY_BYTES, type LinkSettings, MAIN_CONNECTION, PACKET_BYTES_MAX } from './limits.ts'
 import type { LinkQuality } from './link-meter.ts'
 import { OutgoingLane, type OutgoingMessage, type OutgoingPart } from './outgoing-lane.ts'
 
@@ -55,7 +57,7 @@ const RETRIES_PER_RELAY = 2
 const ACK_DELAY_MS = 300
 
 /** A packet arrives as a whole, so a larger one would keep its first messages waiting. */
-const BULK_PACKET_BYTES = 16 * KIB
+const DIRECT_PACKET_BYTES = 16 * KIB
 
 /** An upper bound for a part without its data or its rejections. */
 const PART_HEADER_BYTES = 32
@@ -436,6 +438,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.observer?.onReceived(part, via, nowMs)
       this.#receivePart(part, via, nowMs)
     }
+
+    // A sender whose messages queue up fills its packets at least by half.
+    const isFilled = via === 'direct' && bytes.length >= DIRECT_PACKET_BYTES / 2
+    if (isFilled && parts?.some((part) => part.kind === 'fragment' && part.lane !== 'streams')) {
+      this.direct?.onBusy()
+    }
   }
 
   #receivePart(part: Part, via: PathName, nowMs: number): void {
@@ -591,6 +599,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     const retriesBefore = lane.retries
     const parts = lane.take(via, windowBytes, roundTripMs, nowMs)
+
+    if (!isRelayed && !isStreams && lane.flow.bytesInFlight >= BUSY_BYTES) {
+      direct?.onBusy()
+    }
+
     if (parts.length === 0) {
       return
     }
@@ -603,6 +616,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#effects.push({ kind: 'overdue', isStalled })
     }
 
+    // A critical broadcast needs no copy here, because its room sends one to the edge's log.
     const hasBothCarriers = isRelayed ? this.isDirectAlive : this.#relayWindowBytes !== undefined
     if (name === 'messages' && hasBothCarriers && this.#options.settings.redundancy !== 'off') {
       this.#enqueue(isRelayed ? 'direct' : 'relay', 'control', lane.takeRedundant())
@@ -626,14 +640,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** Packs the queued parts. A lost piece loses its whole packet, so datagrams do not share one. */
   #transmit(): void {
     for (const { parts, ...route } of this.#outgoing.values()) {
-      const bytesMax = { control: PACKET_BYTES_MAX, bulk: BULK_PACKET_BYTES, datagram: 0 }
+      const bytesMax = route.via === 'direct' ? DIRECT_PACKET_BYTES : PACKET_BYTES_MAX
       let packet: Writer | undefined
       const packets: Writer[] = []
 
       for (const part of parts) {
         const bytes = PART_HEADER_BYTES + sizeOfContent(part)
 
-        if (!packet || packet.length + bytes > bytesMax[route.channel]) {
+        if (!packet || route.channel === 'datagram' || packet.length + bytes > bytesMax) {
           packet = new Writer(bytes)
           packets.push(packet)
         }

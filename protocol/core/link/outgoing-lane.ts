@@ -1,5 +1,6 @@
 // The sending half of a lane. It cuts messages into numbered fragments, and keeps each fragment
-// until the receiver has settled it.
+// until the receiver has settled it. A fragment is cut only when the carrier can send it soon
+// (pacing.ts), and from whichever priority has its turn then, even in the middle of a message.
 //
 // It has one rule for retrying. When an acknowledgement is overdue, or the carrier has changed, it
 // sends a *probe*, and then repeats only what the answer shows to be missing. A receiver that is
@@ -20,6 +21,7 @@ import {
   type LinkSettings,
   MAIN_CONNECTION,
 } from './limits.ts'
+import { type Departure, MessageFlow } from './pacing.ts'
 
 /** The bounds of the wait for an acknowledgement, which doubles with each probe. */
 const RETRY_MIN_MS = 1_000
@@ -54,9 +56,8 @@ export interface OutgoingMessage {
 interface Fragment {
   readonly number: number
   readonly message: OutgoingMessage
-  /** What it counts against the window. */
-  readonly bytes: number
-  readonly sentAtMs: number
+  /** Its `bytes` are what it counts against the window. */
+  readonly departure: Departure
   place: PartOf<'fragment'>['place']
   data: Uint8Array
   via: PathName
@@ -68,6 +69,7 @@ export type OutgoingPart = PartOf<'fragment' | 'probe'> & { readonly connection?
 
 export class OutgoingLane {
   readonly queue: PriorityQueue<OutgoingMessage>
+  readonly flow = new MessageFlow()
   unsettledBytes = 0
   /** How often the wait for an acknowledgement has run out since the last one. */
   retries = 0
@@ -76,8 +78,13 @@ export class OutgoingLane {
   readonly #lane: Lane
   readonly #unsettled = new Queue<Fragment>()
   #nextNumber: number
-  /** How much of the first queued message is in fragments. */
-  #sentBytes = 0
+  /** The first fragment that is not known to have arrived. */
+  #firstInFlight: number
+  /** How much of each partly sent message is in fragments. */
+  readonly #sentBytes = new WeakMap<OutgoingMessage, number>()
+  /** The number of the latest critical fragment, and of the latest that took both carriers. */
+  #lastCritical = -1
+  #lastRedundant = -1
   #windowBytes = LINK_WINDOW_BYTES
   #via: PathName | undefined
 
@@ -92,6 +99,7 @@ export class OutgoingLane {
     this.queue = new PriorityQueue(settings)
     this.#lane = lane
     this.#nextNumber = firstNumber
+    this.#firstInFlight = firstNumber
   }
 
   get isIdle(): boolean {
@@ -102,6 +110,7 @@ export class OutgoingLane {
   doubt(): void {
     this.#isProbeDue = true
     this.retries = 0
+    this.flow.restart()
 
     // One probe then finds what any of the connections has lost.
     for (const fragment of this.#unsettled) {
@@ -134,6 +143,8 @@ export class OutgoingLane {
     }
     this.#isProbeDue = false
 
+    this.flow.expectRoundTrip(roundTripMs, nowMs)
+
     const windowBytes = Math.min(this.#windowBytes, windowBytesMax)
     for (let next = this.#cut(windowBytes, nowMs); next; next = this.#cut(windowBytes, nowMs)) {
       parts.push(this.#toPart(next, via))
@@ -150,15 +161,20 @@ export class OutgoingLane {
   }
 
   /**
-   * If the newest fragment is critical, returns all that are unsettled, because the receiver cannot
-   * deliver it without those before it.
+   * Returns the new critical fragments, and those before them, without which the receiver cannot
+   * deliver them. While messages are waiting, copies would only add to the congestion.
    */
   takeRedundant(): OutgoingPart[] {
-    const newest = this.#unsettled.at(this.#unsettled.length - 1)
-    const isWorthIt =
-      newest?.message.priority === 'critical' && this.unsettledBytes <= REDUNDANT_BYTES_MAX
+    const isCongested = this.queue.length > 0 || this.unsettledBytes > REDUNDANT_BYTES_MAX
+    const previous = this.#lastRedundant
+    if (isCongested || previous === this.#lastCritical) {
+      return []
+    }
 
-    return isWorthIt ? [...this.#unsettled].map((each) => this.#toPart(each, each.via)) : []
+    this.#lastRedundant = this.#lastCritical
+    return [...this.#unsettled]
+      .filter(({ number }) => number > previous && number <= this.#lastCritical)
+      .map((fragment) => this.#toPart(fragment, fragment.via))
   }
 
   /**
@@ -170,12 +186,19 @@ export class OutgoingLane {
       return undefined
     }
 
+    // A fragment has left the path when it arrives, however long its verdict takes.
+    const missing = Math.min(Math.max(ack.missing, ack.unsettled), this.#nextNumber)
+    while (this.#firstInFlight < missing) {
+      const { departure } = this.#find(this.#firstInFlight++) as Fragment
+      this.flow.onArrived(departure, nowMs)
+    }
+
     const rejections = new Map(ack.rejected.map(({ number, reason }) => [number, reason]))
     let newest: Fragment | undefined
 
     while (this.#base < ack.unsettled) {
       newest = this.#unsettled.shift() as Fragment
-      this.unsettledBytes -= newest.bytes
+      this.unsettledBytes -= newest.departure.bytes
 
       if (newest.place === 'only' || newest.place === 'last') {
         newest.message.settle(rejections.get(newest.number) ?? newest.via)
@@ -202,7 +225,7 @@ export class OutgoingLane {
 
     this.#windowBytes = Math.min(ack.windowBytes, LINK_WINDOW_BYTES)
     const isDistorted = newest?.wasInDoubt || newest?.message.isAckDelayed
-    return newest?.via === via && !isDistorted ? nowMs - newest.sentAtMs : undefined
+    return newest?.via === via && !isDistorted ? nowMs - newest.departure.atMs : undefined
   }
 
   onEarly(number: number): void {
@@ -216,8 +239,7 @@ export class OutgoingLane {
   /** Stops sending a message. The fragments that have been sent may still arrive. */
   cancel(message: OutgoingMessage): void {
     if (this.queue.first() === message) {
-      this.queue.shift()
-      this.#sentBytes = 0
+      this.queue.shift(0)
     } else {
       this.queue.retain((other) => other !== message)
     }
@@ -225,11 +247,6 @@ export class OutgoingLane {
 
   /** Fails the matching messages, and sends not another byte of them. */
   withdraw(matches: (message: OutgoingMessage) => boolean, outcome: Outcome): void {
-    const first = this.queue.first()
-    if (first !== undefined && matches(first)) {
-      this.#sentBytes = 0
-    }
-
     this.queue.retain((message) => {
       if (matches(message)) {
         message.settle(outcome)
@@ -270,14 +287,20 @@ export class OutgoingLane {
     return { kind: 'probe', lane: this.#lane, base: this.#base, token: this.#probe.token }
   }
 
-  /** Cuts the next fragment from the queue, if the window and the message's gate allow it. */
+  /** Cuts the next fragment from the queue, if the pace, the window and its gate allow it. */
   #cut(windowBytes: number, nowMs: number): Fragment | undefined {
+    const via = this.#via as PathName
     const message = this.queue.first()
-    if (message === undefined || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
+
+    // Streams have paced their messages already, over all of their connections.
+    const bytesMax =
+      this.#lane === 'streams' ? FRAGMENT_BYTES_MAX : this.flow.nextFragmentBytes(via)
+    if (!message || bytesMax === 0 || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
       return undefined
     }
 
-    const data = message.data.subarray(this.#sentBytes, this.#sentBytes + FRAGMENT_BYTES_MAX)
+    const start = this.#sentBytes.get(message) ?? 0
+    const data = message.data.subarray(start, start + bytesMax)
     const bytes = data.length + LINK_OVERHEAD_BYTES
 
     // An open window always takes one fragment, however small the window is.
@@ -287,19 +310,26 @@ export class OutgoingLane {
       return undefined
     }
 
-    const isFirst = this.#sentBytes === 0
-    this.#sentBytes += data.length
+    const end = start + data.length
+    let place: Fragment['place']
 
-    let place: Fragment['place'] = isFirst ? 'first' : 'middle'
-    if (this.#sentBytes === message.data.length) {
-      place = isFirst ? 'only' : 'last'
-      this.cancel(message) // Nothing of it is left to cut.
+    if (end === message.data.length) {
+      place = start === 0 ? 'only' : 'last'
+      this.queue.shift(bytes)
+    } else {
+      place = start === 0 ? 'first' : 'middle'
+      this.queue.charge(message.priority, bytes)
+      this.#sentBytes.set(message, end)
     }
 
     const number = this.#nextNumber++
-    const via = this.#via as PathName
+    if (message.priority === 'critical') {
+      this.#lastCritical = number
+    }
+
+    const departure = this.flow.depart(bytes, nowMs)
     const connection = (via === 'direct' ? message.connection : undefined) ?? MAIN_CONNECTION
-    const fragment = { number, message, bytes, sentAtMs: nowMs, place, data, via, connection }
+    const fragment = { number, message, departure, place, data, via, connection }
 
     this.#unsettled.push(fragment)
     this.unsettledBytes += bytes
@@ -308,8 +338,18 @@ export class OutgoingLane {
 
   #toPart(fragment: Fragment, via: PathName): OutgoingPart {
     const { number, place, data, connection } = fragment
+    const { priority } = fragment.message
     fragment.via = via
 
-    return { kind: 'fragment', lane: this.#lane, base: this.#base, number, place, data, connection }
+    return {
+      kind: 'fragment',
+      lane: this.#lane,
+      base: this.#base,
+      number,
+      priority,
+      place,
+      data,
+      connection,
+    }
   }
 }

@@ -1,10 +1,8 @@
 // Decides how many bytes the streams of a link may have in flight on each of its connections.
 //
-// A path is full once it holds its delivery rate times its shortest round trip. Anything more waits
-// in a queue, where it delays the link's other messages. If that queue overflows, Chromium's data
-// channels lose a whole burst and then crawl for many seconds. So the window is what the path
-// holds, plus a short queue. While the path has capacity to spare, that extra part raises the
-// measured rate, and the window grows with every round trip.
+// The window is what the path holds, plus a short queue (../link/pacing.ts). A longer one would
+// delay the link's other messages. If it overflows, Chromium's data channels lose a whole burst and
+// then crawl for many seconds.
 //
 // Each connection has its own rate, so a slow one simply gets fewer messages. They share the
 // shortest round trip, because a later one would mistake the queue of the others for distance.
@@ -12,15 +10,16 @@
 import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER } from '../base/units.ts'
 import { MAIN_CONNECTION } from '../link/limits.ts'
+import {
+  Flow,
+  type Departure as FlowDeparture,
+  MEMORY_MS,
+  QUEUED_ROUND_TRIP,
+} from '../link/pacing.ts'
 import { SHORT_MESSAGE_BYTES, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 
-/**
- * The queue that we allow for. It covers a delayed acknowledgement and a busy page. On a long path
- * it is half of a round trip instead, or the window would grow too slowly.
- */
+/** The queue that we allow for. It covers a delayed acknowledgement and a busy page. */
 const QUEUE_MS = 60
-/** How long the highest rate counts, and how long a pause must be for us to measure afresh. */
-const MEMORY_MS = 1_000
 
 /** One message can be on its way while we wait for the acknowledgement of another. */
 const WINDOW_MESSAGES_MIN = 2
@@ -33,25 +32,16 @@ const SHARED_WINDOW_MESSAGES = 3
  * queues up.
  */
 export const SAFE_WINDOW_BYTES = 128 * KIB
-/** A message has met a queue if its round trip is this many times the shortest one. */
-const QUEUED_ROUND_TRIP = 1.25
 /** The part of itself by which that ceiling rises or falls in a round trip. */
 const CEILING_STEP = 1 / 8
 
 /** What one connection has carried. */
-class Meter {
-  sentBytes = 0
-  deliveredBytes = 0
-  highestRate: { readonly bytesPerMs: number; readonly atMs: number } | undefined
+class Meter extends Flow {
   ceilingBytes = SAFE_WINDOW_BYTES
 }
 
-/** When a message was sent, and how many bytes its connection had delivered until then. */
-export interface Departure {
+export interface Departure extends FlowDeparture {
   readonly meter: Meter
-  readonly bytes: number
-  readonly atMs: number
-  readonly deliveredBytes: number
 }
 
 /** A connection whose window has room for another message. */
@@ -76,7 +66,7 @@ export class Pacer {
   findVacancy(extraConnections: readonly number[]): Vacancy | undefined {
     for (const connection of [MAIN_CONNECTION, ...extraConnections]) {
       const meter = this.#ensureMeter(connection)
-      let pacedBytes = this.#pacedBytesOf(meter)
+      let pacedBytes = meter.pacedBytes(this.shortestRoundTripMs, QUEUE_MS)
       let messageBytesMax = STREAMS_MESSAGE_BYTES_MAX
 
       // Four windows of two full messages would overflow the queue of a slow uplink.
@@ -87,20 +77,13 @@ export class Pacer {
       }
 
       const windowBytes = Math.max(WINDOW_MESSAGES_MIN * messageBytesMax, pacedBytes)
-      const bytesInFlight = meter.sentBytes - meter.deliveredBytes
+      const { bytesInFlight } = meter
       if (bytesInFlight < windowBytes) {
         return { connection, messageBytesMax, isHalfFull: bytesInFlight >= windowBytes / 2 }
       }
     }
 
     return undefined
-  }
-
-  #pacedBytesOf({ highestRate }: Meter): number {
-    const roundTripMs = this.shortestRoundTripMs
-    const queueMs = Math.max(QUEUE_MS, roundTripMs / 2)
-
-    return highestRate === undefined ? 0 : highestRate.bytesPerMs * (roundTripMs + queueMs)
   }
 
   #ensureMeter(connection: number): Meter {
@@ -123,14 +106,13 @@ export class Pacer {
     }
 
     const meter = this.#ensureMeter(connection)
-    meter.sentBytes += bytes
     this.#bytesInFlight += bytes
-    return { meter, bytes, atMs: nowMs, deliveredBytes: meter.deliveredBytes }
+    return { meter, ...meter.depart(bytes, nowMs) }
   }
 
   onDelivered(departure: Departure, path: PathName, nowMs: number): void {
     const { meter, bytes } = departure
-    meter.deliveredBytes += bytes
+    const { roundTripMs, flightBytes } = meter.arrive(departure, nowMs)
     this.#bytesInFlight -= bytes
     this.#deliveredAtMs = nowMs
 
@@ -150,20 +132,12 @@ export class Pacer {
       return
     }
 
-    // A coarse clock can report that no time has passed.
-    const roundTripMs = Math.max(1, nowMs - departure.atMs)
     this.shortestRoundTripMs = Math.min(this.shortestRoundTripMs, roundTripMs)
-
-    const bytesPerMs = (meter.deliveredBytes - departure.deliveredBytes) / roundTripMs
-    const highest = meter.highestRate
-    const isOutdated = highest === undefined || nowMs - highest.atMs > MEMORY_MS
-    if (isOutdated || bytesPerMs >= highest.bytesPerMs) {
-      meter.highestRate = { bytesPerMs, atMs: nowMs }
-    }
+    meter.recordRate(flightBytes / roundTripMs, nowMs)
 
     const hasQueued = roundTripMs > QUEUED_ROUND_TRIP * this.shortestRoundTripMs
     const movedBytes = meter.ceilingBytes + (hasQueued ? -bytes : bytes) * CEILING_STEP
-    const usedBytes = Math.min(movedBytes, this.#pacedBytesOf(meter))
+    const usedBytes = Math.min(movedBytes, meter.pacedBytes(this.shortestRoundTripMs, QUEUE_MS))
     meter.ceilingBytes = Math.max(SAFE_WINDOW_BYTES, usedBytes)
   }
 

@@ -69,18 +69,19 @@ describe('the priority queue', () => {
     expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
   })
 
-  it('keeps an item at the front once first() has returned it, even if a more urgent item arrives', () => {
+  it('lets a more urgent item overtake one that is partly served', () => {
     const queue = new PriorityQueue<Item>()
     queue.push({ priority: 'low', n: 0 })
+    queue.charge('low', 1_000)
     expect(queue.first()).toEqual({ priority: 'low', n: 0 })
+
     queue.push({ priority: 'critical', n: 1 })
-    expect(queue.shift()).toEqual({ priority: 'low', n: 0 })
     expect(queue.shift()).toEqual({ priority: 'critical', n: 1 })
+    expect(queue.shift()).toEqual({ priority: 'low', n: 0 })
   })
 
   it('removes exactly the items that the predicate of retain() rejects', () => {
     const queue = filled(3)
-    queue.first()
     queue.retain(({ n }) => n !== 0)
     expect(queue.length).toBe(8)
     expect([...queue].every(({ n }) => n > 0)).toBe(true)

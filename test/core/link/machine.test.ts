@@ -2,6 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type Lane, PACKET, type Part, type PartOf } from '../../../protocol/core/link/frames.ts'
@@ -29,7 +30,7 @@ const idOf = ({ data }: Delivery) => new DataView(data.buffer, data.byteOffset).
 
 const data = new Uint8Array(FRAGMENT_BYTES_MAX)
 const fragment = (number: number, place: PartOf<'fragment'>['place'], base = 0) =>
-  ({ kind: 'fragment', lane: 'messages', base, number, place, data }) as const
+  ({ kind: 'fragment', lane: 'messages', base, number, priority: 'normal', place, data }) as const
 
 /** Side `a` sends numbered messages to side `b`. */
 class Pair extends World {
@@ -89,10 +90,10 @@ const lane = fc.constantFrom<Lane>('messages', 'streams')
 const size = fc.constantFrom(4, 4, 500, FRAGMENT_BYTES_MAX, 150_000)
 const path = fc.constantFrom(...PATHS)
 
-const sending = fc.tuple(size, lane).map(
-  ([bytes, lane]): Step =>
+const sending = fc.tuple(size, lane, fc.constantFrom(...PRIORITIES)).map(
+  ([bytes, lane, priority]): Step =>
     (pair) =>
-      pair.send(bytes, { lane }),
+      pair.send(bytes, { lane, priority }),
 )
 const waiting = fc.constantFrom(1, 30, 400, 3_000).map(
   (ms): Step =>
@@ -163,12 +164,13 @@ function checkSchedule(pair: Pair, steps: readonly Step[]): void {
   pair.opens('relay')
   pair.after(2 * MINUTE_MS)
 
-  const lastOfLane = new Map<Lane, number>()
+  const lastOfSequence = new Map<string, number>()
   for (const delivery of pair.deliveries) {
     const id = idOf(delivery)
-    expect(id).toBeGreaterThan(lastOfLane.get(delivery.lane) ?? -1)
+    const sequence = `${delivery.lane} ${pair.messages[id]!.priority}`
+    expect(id).toBeGreaterThan(lastOfSequence.get(sequence) ?? -1)
     expect(Buffer.compare(delivery.data, pair.messages[id]!.data)).toBe(0)
-    lastOfLane.set(delivery.lane, id)
+    lastOfSequence.set(sequence, id)
   }
 
   for (const [id, outcome] of pair.outcomes.entries()) {
@@ -343,10 +345,10 @@ describe('a receiver that is merely slow', () => {
 })
 
 describe('an acknowledgement', () => {
-  it('is sent after a verdict or a repeat, but not for a message that is undecided', () => {
+  it('is sent after a verdict or a repeat, but not for a short message that is undecided', () => {
     const pair = new Pair()
     pair.decide = () => {}
-    pair.forge(fragment(10, 'only', 10))
+    pair.forge({ ...fragment(10, 'only', 10), data: NO_BYTES })
     expect(pair.acks).toEqual([])
 
     pair.accepts(pair.b, pair.deliveries[0]!)
@@ -365,8 +367,8 @@ describe('an acknowledgement', () => {
       pair.send(SIXTY_FOURTH_BYTES)
     }
 
-    expect(pair.a.machine.unsettledBytes).toBe(LINK_WINDOW_BYTES)
-    pair.after(GOOD_PATH.delayMs)
+    pair.after(500)
+    expect(pair.deliveries).toHaveLength(64)
     pair.acks.length = 0
 
     const counts = numbers(17).map(() => {
@@ -403,6 +405,7 @@ it('sends no more messages at a time than one acknowledgement can reject', () =>
 
   pair.after(100)
   expect(pair.deliveries).toHaveLength(1_000)
+  pair.acks.length = 0
 
   pair.decide = (delivery) => pair.rejects(delivery)
   for (const delivery of pair.deliveries.toReversed()) {
@@ -436,8 +439,8 @@ it('ends a partly sent message only if its own room is withdrawn', () => {
   const pair = new Pair()
   let allowedFragments = 1
   const gate = () => allowedFragments-- > 0
-  pair.send(150_000, { room: 'vault', gate })
-  pair.send(150_000, { room: 'lobby', gate })
+  pair.send(120_000, { room: 'vault', gate })
+  pair.send(120_000, { room: 'lobby', gate })
 
   // The first in the queue is the vault's message, then the lobby's, and then none.
   for (const allowed of [1, 10, 10]) {
@@ -523,12 +526,12 @@ describe('a hostile endpoint', () => {
   it('settles nothing by acknowledging what was never sent, and gets no larger window', () => {
     const pair = new Pair()
     pair.conditions.relay = { ...GOOD_PATH, loss: 1 }
-    pair.send(3 * LINK_WINDOW_BYTES)
+    pair.send(3 * LINK_WINDOW_BYTES, { lane: 'streams' }) // Only the window limits this lane.
 
     const first = pair.fragments[0]!.number
     for (const unsettled of [first + 1_000, first]) {
       const ack = { missing: unsettled, unsettled, windowBytes: 2 ** 31, token: 0, rejected: [] }
-      pair.forge({ kind: 'ack', lane: 'messages', ...ack }, pair.a)
+      pair.forge({ kind: 'ack', lane: 'streams', ...ack }, pair.a)
     }
 
     expect(pair.outcomes).toEqual([undefined])

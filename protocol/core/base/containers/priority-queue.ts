@@ -38,11 +38,6 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
    * total is raised to this value, so that idling gives the priority no advantage.
    */
   #lastServedCost = 0
-  /**
-   * The priority that is served next. The choice is fixed until its item is removed, because that
-   * item may be partly sent.
-   */
-  #nextPriority: Priority | undefined
   readonly #settings: PrioritySettings | undefined
 
   /**
@@ -69,40 +64,35 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#queues[priority].push(item)
   }
 
-  /** Returns the item that `shift` will return, without removing it. */
+  /** Returns the item whose turn it is, without removing it. */
   first(): T | undefined {
-    this.#nextPriority ??= this.#findCheapest()
-    return this.#nextPriority === undefined ? undefined : this.#queues[this.#nextPriority].at(0)
+    const priority = this.#findCheapest()
+    return priority && this.#queues[priority].at(0)
   }
 
-  shift(): T | undefined {
-    const item = this.first()
-    const priority = this.#nextPriority
+  /** Removes the first item. Pass its size to share bytes among the priorities, and not turns. */
+  shift(size = 1): T | undefined {
+    const priority = this.#findCheapest()
     if (priority === undefined) {
       return undefined
     }
 
-    this.#queues[priority].shift()
-    this.#nextPriority = undefined
+    this.charge(priority, size)
+    return this.#queues[priority].shift()
+  }
 
-    // Charge the priority for this item. Each step down in priority multiplies the cost by `ratio`.
+  /** Accounts for serving a part of the first item, after which it may be another one's turn. */
+  charge(priority: Priority, size: number): void {
+    // Each step down in priority multiplies the cost by `ratio`.
     const ratio = this.#settings?.priorityRatio ?? DEFAULT_RATIO
     this.#lastServedCost = this.#totalCost[priority]
-    this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)
-
-    return item
+    this.#totalCost[priority] += size * ratio ** PRIORITIES.indexOf(priority)
   }
 
   /** Keeps only the items that pass the test, in their original order. */
   retain(keep: (item: T) => boolean): void {
-    const first = this.first()
     for (const priority of PRIORITIES) {
       this.#queues[priority].retain(keep)
-    }
-
-    // If the item that was to be served next has been removed, we are free to choose again.
-    if (this.#nextPriority !== undefined && this.#queues[this.#nextPriority].at(0) !== first) {
-      this.#nextPriority = undefined
     }
   }
 
@@ -110,8 +100,6 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     for (const priority of PRIORITIES) {
       this.#queues[priority].clear()
     }
-
-    this.#nextPriority = undefined
   }
 
   /** Iterates from the highest priority to the lowest. */

@@ -1,0 +1,146 @@
+// Decides how much a carrier gets at a time. Nothing can overtake what it has, so the rest waits
+// with us, where priorities apply.
+//
+// A path is full once it holds its delivery rate times its shortest round trip. Anything more waits
+// in a queue. So we allow what the path holds, plus a short queue. While the path has capacity to
+// spare, that extra part raises the measured rate, and the allowance grows with every round trip.
+// Flows that share a bottleneck each measure their own part of it, and so share one queue too.
+//
+// `Flow` has this rule. Streams apply it to each of their connections (../streams/pacer.ts), and
+// `MessageFlow` to each of the other lanes.
+
+import type { PathName } from '../base/traffic.ts'
+import { KIB, NEVER } from '../base/units.ts'
+import { BUSY_BYTES, FRAGMENT_BYTES_MAX } from './limits.ts'
+
+/** How long the highest rate counts, and how long a pause must be for us to measure afresh. */
+export const MEMORY_MS = 1_000
+
+/** Data has met a queue if its round trip is this many times the shortest one. */
+export const QUEUED_ROUND_TRIP = 1.25
+
+/** When something was sent, and how many bytes its flow had delivered until then. */
+export interface Departure {
+  readonly bytes: number
+  readonly atMs: number
+  readonly deliveredBytes: number
+}
+
+export class Flow {
+  bytesInFlight = 0
+  deliveredBytes = 0
+  highestRate: { readonly bytesPerMs: number; readonly atMs: number } | undefined
+
+  /** On a long path the queue is half of a round trip, or the allowance would grow too slowly. */
+  pacedBytes(shortestRoundTripMs: number, queueMinMs: number): number {
+    const queueMs = Math.max(queueMinMs, shortestRoundTripMs / 2)
+    return this.highestRate ? this.highestRate.bytesPerMs * (shortestRoundTripMs + queueMs) : 0
+  }
+
+  depart(bytes: number, nowMs: number): Departure {
+    this.bytesInFlight += bytes
+    return { bytes, atMs: nowMs, deliveredBytes: this.deliveredBytes }
+  }
+
+  /** Returns the round trip, and the bytes that have been delivered during it. */
+  arrive({ bytes, atMs, deliveredBytes }: Departure, nowMs: number) {
+    this.bytesInFlight -= bytes
+    this.deliveredBytes += bytes
+
+    // A coarse clock can report that no time has passed.
+    const roundTripMs = Math.max(1, nowMs - atMs)
+    return { roundTripMs, flightBytes: this.deliveredBytes - deliveredBytes }
+  }
+
+  recordRate(bytesPerMs: number, nowMs: number, mayFall = true): void {
+    const highest = this.highestRate
+    const isOutdated = highest === undefined || (mayFall && nowMs - highest.atMs > MEMORY_MS)
+
+    if (isOutdated || bytesPerMs >= highest.bytesPerMs) {
+      this.highestRate = { bytesPerMs, atMs: nowMs }
+    }
+  }
+}
+
+/** The queue that messages may build. A shorter one would run empty whenever a page is busy. */
+const QUEUE_MS = 100
+
+/**
+ * The size of fragments on a slow path. A room's socket joins frames into messages of 64 KiB, so
+ * two smaller ones would arrive together, and leave the path idle until their acknowledgement.
+ */
+const FRAGMENT_BYTES_MIN = { direct: BUSY_BYTES, relay: 48 * KIB }
+
+/** One fragment can be on its way while we wait for the acknowledgement of another. */
+const FRAGMENTS_IN_FLIGHT_MIN = 2
+/** Fragments grow once this many are in flight, because large ones are cheaper. */
+const FRAGMENTS_IN_FLIGHT = 4
+
+/** Until a path is full, we allow this many times as much, to outrun the carrier's slow start. */
+const STARTUP_GAIN = 2
+
+/**
+ * Unlike a stream, messages come in bursts that are too short to find the rate anew. So it outlasts
+ * a pause, and falls only when the path has been full.
+ */
+export class MessageFlow extends Flow {
+  #shortestRoundTripMs = NEVER
+  #gain = STARTUP_GAIN
+  #busyAtMs = -NEVER
+  /** The bytes up to this count took an earlier carrier, and say nothing about the current one. */
+  #outdatedBytes = 0
+
+  /** Returns the largest size of the next fragment, or 0 if that has to wait. */
+  nextFragmentBytes(via: PathName): number {
+    const bytesMin = FRAGMENT_BYTES_MIN[via]
+    const pacedBytes = this.pacedBytes(this.#shortestRoundTripMs, QUEUE_MS)
+    const allowedBytes = this.#gain * Math.max(FRAGMENTS_IN_FLIGHT_MIN * bytesMin, pacedBytes)
+    const bytes = Math.max(bytesMin, Math.floor(allowedBytes / FRAGMENTS_IN_FLIGHT))
+
+    return this.bytesInFlight < allowedBytes ? Math.min(bytes, FRAGMENT_BYTES_MAX) : 0
+  }
+
+  /** Call this when the carrier may be another one. */
+  restart(): void {
+    this.highestRate = undefined
+    this.#shortestRoundTripMs = NEVER
+    this.#gain = STARTUP_GAIN
+    this.#outdatedBytes = this.deliveredBytes + this.bytesInFlight
+  }
+
+  /**
+   * Between bursts we go by the link's average round trip, because the path may have become longer.
+   * A burst's own first one would not do, since it can include the bursts to a whole room.
+   */
+  expectRoundTrip(roundTripMs: number, nowMs: number): void {
+    const isPausing = this.bytesInFlight === 0 && nowMs - this.#busyAtMs > MEMORY_MS
+
+    if (roundTripMs > 0 && (isPausing || this.#shortestRoundTripMs === NEVER)) {
+      this.#shortestRoundTripMs = roundTripMs
+    }
+  }
+
+  /** Call this in the order of the departures. */
+  onArrived(departure: Departure, nowMs: number): void {
+    const { roundTripMs, flightBytes } = this.arrive(departure, nowMs)
+    if (this.deliveredBytes <= this.#outdatedBytes) {
+      return
+    }
+
+    const isBusy = flightBytes >= BUSY_BYTES
+    const isFull = isBusy && roundTripMs > this.#shortestRoundTripMs + QUEUE_MS
+
+    if (isBusy) {
+      this.#busyAtMs = nowMs
+    }
+
+    if (isFull) {
+      this.#gain = 1
+    } else if (isBusy && roundTripMs <= QUEUED_ROUND_TRIP * this.#shortestRoundTripMs) {
+      this.#gain = STARTUP_GAIN
+    }
+
+    this.#shortestRoundTripMs = Math.min(this.#shortestRoundTripMs, roundTripMs)
+    this.recordRate(flightBytes / roundTripMs, nowMs, isFull)
+  }
+}
