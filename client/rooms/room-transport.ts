@@ -169,6 +169,7 @@ export class RoomTransport {
       random: Math.random,
       roster: this.#keys,
       edgeTimeMs: () => connection.machine.edgeTimeMs(nowMs()),
+      wantsRedundancy: () => client.links.settings.redundancy !== 'off',
       seal: (kind, place, body) =>
         kind === 'broadcast'
           ? this.#sealWithKey('messages', { kind, ...place }, body as Uint8Array)

@@ -3,6 +3,7 @@
 // A broadcast is sealed once, and the same frame takes every way that it needs. In a small room it
 // goes over the links that do not depend on the edge. It also goes to the edge's log, unless all
 // members are direct and acknowledge it within a second. In a large room it goes only to the log.
+// A critical one goes there in any case, so that it does not wait for a link that has just failed.
 //
 // An *oversized* broadcast is too large for the log. It goes over every link, and the log gets only
 // a notice of it.
@@ -67,6 +68,8 @@ export interface OutboxHost<Member> {
   /** `seenAtMs` is the latest change of the roster that we know, by the edge's clock. */
   readonly roster: { readonly seenAtMs: number; readonly isSmall: boolean }
   edgeTimeMs(): number
+  /** True if critical messages should take two ways at once. */
+  wantsRedundancy(): boolean
   /** A `broadcast` has a plaintext, and is sealed with the key for those who are members now. */
   seal(
     kind: 'broadcast' | 'cancelled' | 'notice',
@@ -115,6 +118,8 @@ interface Broadcast<Member> {
   readonly priority: Priority
   readonly options: SendOptions
   readonly isOversized: boolean
+  /** True if it takes the links and the log at once, and its call waits only for the faster. */
+  readonly isRedundant: boolean
   readonly call: PromiseWithResolvers<PathName>
   /** Those who must acknowledge it, unless the log takes it. */
   readonly waitsFor: Set<Recipient<Member>>
@@ -144,6 +149,8 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   readonly #drafts = new Set<Draft>()
   readonly #lastOfPriority = new Map<Priority, number>()
   #lastDirected = 0
+  /** The ticks since a member has last acknowledged a broadcast. */
+  #quietTicks = 0
 
   /**
    * By number: those that are under way, those that we keep afterwards, and those in the socket.
@@ -223,6 +230,8 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   tick(): boolean {
+    this.#quietTicks++
+
     for (const broadcast of this.#pending.values()) {
       if (++broadcast.ticks > broadcast.options.timeoutMs / TICK_MS) {
         this.#drop(broadcast, new WaypostError('timeout', 'nobody confirmed the message'))
@@ -363,15 +372,19 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     const isOversized = (body?.length ?? 0) + FRAME_OVERHEAD_BYTES > APPEND_BYTES_MAX
     const waitsFor = new Set(roster.isSmall || isOversized ? this.#recipients.values() : [])
+    const hasBothWays = this.#isOnline && waitsFor.size > 0 && !isOversized
+    const isRedundant = priority === 'critical' && hasBothWays && this.#host.wantsRedundancy()
+
     const broadcast: Broadcast<Member> = {
       place: { mark: this.#mark, previousSeenAtMs, priority, after },
       priority,
       options,
       isOversized,
+      isRedundant,
       call,
       waitsFor,
       sendingTo: new Set(),
-      log: isOversized || waitsFor.size === 0 ? 'needed' : 'unneeded',
+      log: isOversized || isRedundant || waitsFor.size === 0 ? 'needed' : 'unneeded',
       ticks: 0,
     }
 
@@ -396,7 +409,10 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       .sort((one, other) => one.place.mark.number - other.place.mark.number)
 
     for (const broadcast of available) {
-      if (broadcast.place.mark.number <= until) {
+      // A member also misses those that a more urgent one has overtaken in our queue for the log.
+      const isAwaitingTurn = this.#isOnline && !broadcast.hasLeft
+
+      if (broadcast.place.mark.number <= until && !isAwaitingTurn) {
         this.#sendTo(broadcast, recipient, 'asked')
       }
     }
@@ -455,8 +471,12 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     let needsLog = broadcast.log === 'needed'
 
+    // One copy in the log serves several members sooner than their busy links do. For a single
+    // member that keeps answering, it would only halve our uplink.
+    const isMerelyBusy = this.#recipients.size === 1 && this.#quietTicks < LATE_TICKS
+
     for (const recipient of waitsFor) {
-      if (broadcast.ticks >= LATE_TICKS) {
+      if (broadcast.ticks >= LATE_TICKS && !isMerelyBusy) {
         recipient.lateNumber = Math.max(recipient.lateNumber, place.mark.number)
       }
 
@@ -495,6 +515,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
           recipient.lateNumber = 0
         }
 
+        this.#quietTicks = 0
         sendingTo.delete(recipient)
         waitsFor.delete(recipient)
         broadcast.via ??= via
@@ -552,8 +573,12 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     const { place, log, isOversized, waitsFor, call, failure, frame, via } = broadcast
     const isInLog = log === 'confirmed' && !isOversized
     const isAnswered = waitsFor.size === 0 && (log === 'confirmed' || log === 'unneeded')
+    const hasOutrunLog = broadcast.isRedundant && waitsFor.size === 0 && failure === undefined
 
-    if (via !== undefined && (isAnswered || log === 'confirmed' || !this.#isOnline)) {
+    if (
+      via !== undefined &&
+      (isAnswered || hasOutrunLog || log === 'confirmed' || !this.#isOnline)
+    ) {
       call.resolve(via)
     }
 
