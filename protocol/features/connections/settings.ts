@@ -57,7 +57,8 @@ export const RATES = {
   peerUploadKbps: Number.POSITIVE_INFINITY,
   /**
    * The download limits apply to incoming streams and reliable channel messages. They are sent to
-   * the other peers, who respect them if they have called `enableConnections()`.
+   * the other peers, who respect them if they have called `enableConnections()`. Any other peer,
+   * such as a page with the default settings, ignores them and sends at full speed.
    */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,
