@@ -5,6 +5,7 @@ import { diagnoses } from './doctor.ts'
 import { failover } from './failover.ts'
 import { Lab, missing } from './lab.ts'
 import { neighbours, pairs, TYPES } from './pairs.ts'
+import { PRIORITY_NATS, priorities } from './priorities.ts'
 import { LAB_TURN, throughTurn, UNREACHABLE } from './turn.ts'
 
 type Work = (lab: Lab, print: (line: string) => void) => Promise<string[]>
@@ -37,6 +38,7 @@ export const runs: LongRuns = {
   ),
   lan: behind([], neighbours),
   failover: behind([], failover),
+  priorities: behind(PRIORITY_NATS, priorities),
   doctor: behind(
     TYPES.map((type) => `${type}-a=${type}`),
     diagnoses,

@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type DataChannel, PeerConnection } from 'node-datachannel'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { findPeers, nodeStatus } from '../../../client/node.ts'
+import { type Load, overtake } from '../../nat/overtaking.ts'
 import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
 import { installClock, jump } from '../../support/time/jumping-clock.ts'
 
@@ -70,6 +71,7 @@ export const calls = {
 
     return read()
   },
+  overtake: async (room: string, load: Load) => overtake(await waypost.room(room).ready, load),
   close: () => waypost.close(),
 
   /** Resolves to what the client has detected about its NAT. */
