@@ -197,6 +197,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** Undefined while no relay can reach the endpoint. */
   #relayWindowBytes: number | undefined
   #isPeersRelayUp = true
+  #hasPriorities = false
 
   #canSeal = false
   #canOpen = false
@@ -305,8 +306,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #dispatch(input: LinkInput, nowMs: number): void {
     switch (input.kind) {
-      case 'send':
-        return this.#outgoingLane(input.message.lane, nowMs).queue.push(input.message)
+      case 'send': {
+        const { lane, priority } = input.message
+        const isFromApplication = lane === 'messages' || lane === 'broadcasts'
+        this.#hasPriorities ||= isFromApplication && priority !== 'normal'
+
+        return this.#outgoingLane(lane, nowMs).queue.push(input.message)
+      }
 
       case 'cancel':
         return this.#lanes.get(input.message.lane)?.cancel(input.message)
@@ -596,6 +602,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const isRelayed = via === 'relay'
     const windowBytes = isRelayed ? (this.#relayWindowBytes as number) : NEVER
     const roundTripMs = (isRelayed ? this.relayRoundTripMs : direct?.roundTripMs) ?? 0
+
+    lane.flow.hasPriorities = this.#hasPriorities
 
     const retriesBefore = lane.retries
     const parts = lane.take(via, windowBytes, roundTripMs, nowMs)

@@ -294,7 +294,7 @@ export class OutgoingLane {
 
     // Streams have paced their messages already, over all of their connections.
     const bytesMax =
-      this.#lane === 'streams' ? FRAGMENT_BYTES_MAX : this.flow.nextFragmentBytes(via)
+      this.#lane === 'streams' ? FRAGMENT_BYTES_MAX : this.flow.nextFragmentBytes(via, nowMs)
     if (!message || bytesMax === 0 || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
       return undefined
     }

@@ -66,6 +66,18 @@ export class Flow {
 const QUEUE_MS = 100
 
 /**
+ * A flow that keeps a shorter queue than other traffic loses its share of the path. So we allow this
+ * one where a short one gains nothing: on a link without priorities, and on a *crowded* path, whose
+ * queue stays long although we hold back.
+ */
+const LONG_QUEUE_MS = 400
+/** After this time, we hold back again to see whether a path is still crowded. */
+const CROWDED_MS = 10_000
+
+/** What a link without priorities may always have in flight. Its first urgent message waits for it. */
+const UNPRIORITIZED_BYTES_MIN = 128 * KIB
+
+/**
  * The size of fragments on a slow path. A room's socket joins frames into messages of 64 KiB, so
  * two smaller ones would arrive together, and leave the path idle until their acknowledgement.
  */
@@ -78,26 +90,42 @@ const FRAGMENTS_IN_FLIGHT = 4
 
 /** Until a path is full, we allow this many times as much, to outrun the carrier's slow start. */
 const STARTUP_GAIN = 2
+/** A rate is still growing if it has risen by this factor within a round trip. */
+const GROWTH_MIN = 1.25
+const NO_GROWTH = { bytesPerMs: 0, atMs: 0 }
 
 /**
  * Unlike a stream, messages come in bursts that are too short to find the rate anew. So it outlasts
  * a pause, and falls only when the path has been full.
  */
 export class MessageFlow extends Flow {
+  /** True once the application has used priorities on any lane of the link. */
+  hasPriorities = false
+
   #shortestRoundTripMs = NEVER
   #gain = STARTUP_GAIN
+  #lastGrowth = NO_GROWTH
   #busyAtMs = -NEVER
+  /** Since when everything has met twice the queue that we aim for. */
+  #delayedSinceMs = NEVER
+  #crowdedUntilMs = -NEVER
   /** The bytes up to this count took an earlier carrier, and say nothing about the current one. */
   #outdatedBytes = 0
 
   /** Returns the largest size of the next fragment, or 0 if that has to wait. */
-  nextFragmentBytes(via: PathName): number {
-    const bytesMin = FRAGMENT_BYTES_MIN[via]
-    const pacedBytes = this.pacedBytes(this.#shortestRoundTripMs, QUEUE_MS)
-    const allowedBytes = this.#gain * Math.max(FRAGMENTS_IN_FLIGHT_MIN * bytesMin, pacedBytes)
-    const bytes = Math.max(bytesMin, Math.floor(allowedBytes / FRAGMENTS_IN_FLIGHT))
+  nextFragmentBytes(via: PathName, nowMs: number): number {
+    const { hasPriorities } = this
+    const queueMs = hasPriorities && nowMs >= this.#crowdedUntilMs ? QUEUE_MS : LONG_QUEUE_MS
+    const pacedBytes = this.pacedBytes(this.#shortestRoundTripMs, queueMs)
 
-    return this.bytesInFlight < allowedBytes ? Math.min(bytes, FRAGMENT_BYTES_MAX) : 0
+    const bytesMin = FRAGMENT_BYTES_MIN[via]
+    const floorBytes = hasPriorities ? FRAGMENTS_IN_FLIGHT_MIN * bytesMin : UNPRIORITIZED_BYTES_MIN
+    if (this.bytesInFlight >= this.#gain * Math.max(floorBytes, pacedBytes)) {
+      return 0
+    }
+
+    const bytes = Math.floor(pacedBytes / FRAGMENTS_IN_FLIGHT)
+    return Math.min(Math.max(bytesMin, bytes), FRAGMENT_BYTES_MAX)
   }
 
   /** Call this when the carrier may be another one. */
@@ -105,6 +133,9 @@ export class MessageFlow extends Flow {
     this.highestRate = undefined
     this.#shortestRoundTripMs = NEVER
     this.#gain = STARTUP_GAIN
+    this.#lastGrowth = NO_GROWTH
+    this.#delayedSinceMs = NEVER
+    this.#crowdedUntilMs = -NEVER
     this.#outdatedBytes = this.deliveredBytes + this.bytesInFlight
   }
 
@@ -127,12 +158,20 @@ export class MessageFlow extends Flow {
       return
     }
 
-    const isBusy = flightBytes >= BUSY_BYTES
-    const isFull = isBusy && roundTripMs > this.#shortestRoundTripMs + QUEUE_MS
+    const bytesPerMs = flightBytes / roundTripMs
+    if (bytesPerMs > GROWTH_MIN * this.#lastGrowth.bytesPerMs) {
+      this.#lastGrowth = { bytesPerMs, atMs: nowMs }
+    }
 
+    const isBusy = flightBytes >= BUSY_BYTES
     if (isBusy) {
       this.#busyAtMs = nowMs
     }
+
+    // A carrier in its slow start has a queue too, although its path is not full.
+    const queuedMs = isBusy ? roundTripMs - this.#shortestRoundTripMs : 0
+    const isGrowing = departure.atMs <= this.#lastGrowth.atMs
+    const isFull = queuedMs > (isGrowing ? LONG_QUEUE_MS : QUEUE_MS)
 
     if (isFull) {
       this.#gain = 1
@@ -140,7 +179,17 @@ export class MessageFlow extends Flow {
       this.#gain = STARTUP_GAIN
     }
 
+    // A path is crowded if a delay lasts although we have had the time to adapt to it.
+    const hasHeldBack = this.hasPriorities && departure.atMs >= this.#crowdedUntilMs
+    if (!hasHeldBack || !isFull || queuedMs <= 2 * QUEUE_MS) {
+      this.#delayedSinceMs = NEVER
+    } else if (departure.atMs > this.#delayedSinceMs + MEMORY_MS) {
+      this.#crowdedUntilMs = nowMs + CROWDED_MS
+    } else {
+      this.#delayedSinceMs = Math.min(this.#delayedSinceMs, nowMs)
+    }
+
     this.#shortestRoundTripMs = Math.min(this.#shortestRoundTripMs, roundTripMs)
-    this.recordRate(flightBytes / roundTripMs, nowMs, isFull)
+    this.recordRate(bytesPerMs, nowMs, isFull)
   }
 }

@@ -71,7 +71,8 @@ describe.each([
     [1, 'service'],
   ] as const)('a critical message overtakes %i on the lane %s', (count, lane) => {
     const link = new Uplink(via, kbps)
-    link.send('low', loadBytes / count, count, lane)
+    link.time('critical', 10)
+    link.send('normal', loadBytes / count, count, lane)
     link.after(LOAD_MS / 2)
 
     expect(link.time('critical', 10)).toBeLessThanOrEqual(waitMaxMs)
@@ -87,6 +88,34 @@ describe.each([
     expect([...ways]).toEqual([via])
   })
 })
+
+it('the first urgent message of a link overtakes too, although it waits longer', () => {
+  const link = new Uplink('direct', 2_000)
+  link.send('normal', 10_000, 300)
+  link.after(3_000)
+
+  expect(link.time('critical', 10)).toBeLessThan(650)
+})
+
+it.each(['normal', 'low'] as const)(
+  '%s messages do not give way to a foreign queue',
+  (priority) => {
+    const link = new Uplink('direct', 20_000)
+    link.send(priority, 1_000_000, 60)
+    link.after(2_000)
+
+    // Other traffic takes half of the rate, and adds 300 ms to the round trip.
+    link.shape(10_000, 180)
+    const bytesBefore = link.receivedBytes[priority]
+    link.after(24_000)
+    expect(link.receivedBytes[priority] - bytesBefore).toBeGreaterThan(0.8 * 30_000_000)
+
+    link.shape(10_000)
+    link.time('critical', 10)
+    link.after(12_000)
+    expect(link.time('critical', 10)).toBeLessThan(250)
+  },
+)
 
 it('the priorities share the bytes by 8 : 4 : 2 : 1, whatever the sizes of their messages', () => {
   const link = new Uplink('direct', 2_000)
@@ -105,9 +134,9 @@ describe('on a path of 100 Mbit/s and 60 ms', () => {
   /** What a megabyte takes without pacing. */
   const UNPACED_MS = 110
 
-  it('only the first burst waits for the rate to be measured, and at most two round trips', () => {
+  it('only the first burst waits for the rate to be measured, and at most one round trip', () => {
     const link = new Uplink('direct', 100_000)
-    expect(link.time('normal', 10_000, 100)).toBeLessThanOrEqual(UNPACED_MS + 2 * 60)
+    expect(link.time('normal', 10_000, 100)).toBeLessThanOrEqual(UNPACED_MS + 60)
 
     // A quiet chat says nothing about the rate.
     for (let line = 0; line < 5; line++) {

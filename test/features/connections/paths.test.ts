@@ -87,7 +87,7 @@ describe('the choice of a path', () => {
   it('returns to the direct path for a large transfer', () => {
     const pair = new LinkedPair(300, 100)
     pair.send(4_000_000)
-    pair.wait(2_500)
+    pair.wait(1_500)
 
     expect(pair.delivered).toEqual(['direct'])
   })
