@@ -30,7 +30,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'protocol/core/link/outgoing-lane.ts acknowledge withdraw #cut',
       'protocol/core/link/machine.ts addDatagram',
     ],
-    tests: ['test/core/link/machine.test.ts'],
+    tests: ['test/core/link/{machine,pacing}.test.ts'],
   },
   'room-keys': {
     mutate: [
