@@ -25,7 +25,21 @@ run({
   async join(name, { answered, direct }) {
     const room = enter(name)
     const traffic = room.makeAction<Message>('traffic')
-    globalThis.trafficGuest = new TrafficGuest((message) => traffic.send(message))
+
+    // Trystero gives up on a message that has waited for ten seconds, so we send it again.
+    async function send(message: Message): Promise<void> {
+      try {
+        await traffic.send(message)
+      } catch (error) {
+        if (!String(error).includes('stopped draining')) {
+          throw error
+        }
+
+        await send(message)
+      }
+    }
+
+    globalThis.trafficGuest = new TrafficGuest(send)
     room.makeAction<Message>('answer', { onMessage: (answer) => trafficGuest.receive(answer) })
 
     await peerJoined(room)
