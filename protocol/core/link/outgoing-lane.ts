@@ -7,7 +7,7 @@
 // merely slow therefore gets nothing twice.
 
 import { backoffMs } from '../base/backoff.ts'
-import { type Priority, PriorityQueue } from '../base/containers/priority-queue.ts'
+import { PRIORITIES, type Priority, PriorityQueue } from '../base/containers/priority-queue.ts'
 import { Queue } from '../base/containers/queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER, NO_BYTES } from '../base/units.ts'
@@ -291,11 +291,20 @@ export class OutgoingLane {
   #cut(windowBytes: number, nowMs: number): Fragment | undefined {
     const via = this.#via as PathName
     const message = this.queue.first()
+    if (message === undefined || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
+      return undefined
+    }
+
+    const previous = this.#find(this.#nextNumber - 1)?.message ?? message
+    const isOvertaking =
+      PRIORITIES.indexOf(message.priority) < PRIORITIES.indexOf(previous.priority)
 
     // Streams have paced their messages already, over all of their connections.
     const bytesMax =
-      this.#lane === 'streams' ? FRAGMENT_BYTES_MAX : this.flow.nextFragmentBytes(via, nowMs)
-    if (!message || bytesMax === 0 || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
+      this.#lane === 'streams'
+        ? FRAGMENT_BYTES_MAX
+        : this.flow.nextFragmentBytes(via, isOvertaking, nowMs)
+    if (bytesMax === 0) {
       return undefined
     }
 

@@ -113,7 +113,7 @@ export class MessageFlow extends Flow {
   #outdatedBytes = 0
 
   /** Returns the largest size of the next fragment, or 0 if that has to wait. */
-  nextFragmentBytes(via: PathName, nowMs: number): number {
+  nextFragmentBytes(via: PathName, isOvertaking: boolean, nowMs: number): number {
     const { hasPriorities } = this
     const queueMs = hasPriorities && nowMs >= this.#crowdedUntilMs ? QUEUE_MS : LONG_QUEUE_MS
     const pacedBytes = this.pacedBytes(this.#shortestRoundTripMs, queueMs)
@@ -121,7 +121,8 @@ export class MessageFlow extends Flow {
     const bytesMin = FRAGMENT_BYTES_MIN[via]
     const floorBytes = hasPriorities ? FRAGMENTS_IN_FLIGHT_MIN * bytesMin : UNPRIORITIZED_BYTES_MIN
     if (this.bytesInFlight >= this.#gain * Math.max(floorBytes, pacedBytes)) {
-      return 0
+      // If it waited for room, it would share its packet with what it has overtaken.
+      return isOvertaking ? BUSY_BYTES : 0
     }
 
     const bytes = Math.floor(pacedBytes / FRAGMENTS_IN_FLIGHT)
