@@ -9,6 +9,7 @@
 import { backoffMs } from '../base/backoff.ts'
 import { PRIORITIES, type Priority, PriorityQueue } from '../base/containers/priority-queue.ts'
 import { Queue } from '../base/containers/queue.ts'
+import type { Departure } from '../base/flow.ts'
 import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER, NO_BYTES } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
@@ -21,7 +22,7 @@ import {
   type LinkSettings,
   MAIN_CONNECTION,
 } from './limits.ts'
-import { type Departure, MessageFlow } from './pacing.ts'
+import { MessageFlow } from './pacing.ts'
 
 /** The bounds of the wait for an acknowledgement, which doubles with each probe. */
 const RETRY_MIN_MS = 1_000

@@ -1,21 +1,21 @@
 // Decides how many bytes the streams of a link may have in flight on each of its connections.
 //
-// The window is what the path holds, plus a short queue (../link/pacing.ts). A longer one would
+// The window is what the path holds, plus a short queue (../base/flow.ts). A longer one would
 // delay the link's other messages. If it overflows, Chromium's data channels lose a whole burst and
 // then crawl for many seconds.
 //
 // Each connection has its own rate, so a slow one simply gets fewer messages. They share the
 // shortest round trip, because a later one would mistake the queue of the others for distance.
 
-import type { PathName } from '../base/traffic.ts'
-import { KIB, NEVER } from '../base/units.ts'
-import { MAIN_CONNECTION } from '../link/limits.ts'
 import {
   Flow,
   type Departure as FlowDeparture,
   MEMORY_MS,
   QUEUED_ROUND_TRIP,
-} from '../link/pacing.ts'
+} from '../base/flow.ts'
+import type { PathName } from '../base/traffic.ts'
+import { KIB, NEVER } from '../base/units.ts'
+import { MAIN_CONNECTION } from '../link/limits.ts'
 import { SHORT_MESSAGE_BYTES, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 
 /** The queue that we allow for. It covers a delayed acknowledgement and a busy page. */
