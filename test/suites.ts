@@ -33,7 +33,7 @@ const LONGER = [
   'contract/connections/*.sim',
   'contract/{durability,readiness,devices,outcomes}.sim',
   'project/refused-writes.sim',
-  'contract/rooms/{audience,delivery,membership,recipients,timeouts}.sim',
+  'contract/rooms/{audience,delivery,membership,priorities,recipients,timeouts}.sim',
   'core/success.worker',
   'dag/dag.sim',
   'dht/{mesh.sim,discovery}',
