@@ -66,13 +66,13 @@ export class TurnServer {
     process.once('exit', () => this.#child.kill('SIGKILL'))
   }
 
-  static async start(): Promise<TurnServer> {
+  static async start(port?: number): Promise<TurnServer> {
     const path = findProgram('turnserver')
     if (path === undefined) {
       throw new Error('the turnserver program is not installed')
     }
 
-    const server = new TurnServer(path, await freePort(), await freePort())
+    const server = new TurnServer(path, port ?? (await freePort()), await freePort())
     const untilMs = Date.now() + 20_000
 
     while (!(await server.#isReady())) {
