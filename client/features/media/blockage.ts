@@ -46,22 +46,36 @@ export function diagnoseBlockage(connection: Connection, expectsTurn: boolean): 
 export class BlockageWatch {
   readonly #findReason: () => CallBlockedReason
   readonly #onBlocked: (blockage: Blockage) => void
-  #timer: ReturnType<typeof setTimeout> | undefined
+  readonly #onStillBlocked: () => void
+  #timer: ReturnType<typeof setInterval> | undefined
   #current: Blockage | undefined
   #resolveCleared: (() => void) | undefined
 
-  constructor(findReason: () => CallBlockedReason, onBlocked: (blockage: Blockage) => void) {
+  constructor(
+    findReason: () => CallBlockedReason,
+    onBlocked: (blockage: Blockage) => void,
+    onStillBlocked: () => void,
+  ) {
     this.#findReason = findReason
     this.#onBlocked = onBlocked
+    this.#onStillBlocked = onStillBlocked
   }
 
   get current(): Blockage | undefined {
     return this.#current
   }
 
-  /** Starts the timeout. Further calls do nothing until `clear`, so an outage is reported once. */
+  /**
+   * Starts a repeating timeout, which calls `onBlocked` the first time and `onStillBlocked` from
+   * then on. Further calls do nothing until `clear`, so an outage is reported once.
+   */
   start(): void {
-    this.#timer ??= setTimeout(() => {
+    this.#timer ??= setInterval(() => {
+      if (this.#current !== undefined) {
+        this.#onStillBlocked()
+        return
+      }
+
       const reason = this.#findReason()
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#current = { reason, hint: HINTS[reason], cleared: promise }
@@ -72,7 +86,7 @@ export class BlockageWatch {
   }
 
   clear(): void {
-    clearTimeout(this.#timer)
+    clearInterval(this.#timer)
     this.#timer = undefined
     this.#current = undefined
     this.#resolveCleared?.()

@@ -72,6 +72,7 @@ export class Call {
   readonly #blockageWatch = new BlockageWatch(
     () => this.#findBlockedReason(),
     () => this.#streams.emitPendingEvents(),
+    () => this.#handleStillBlocked(),
   )
   readonly #tracks = new OutgoingTracks()
   /** Undefined until it has been created, and after closing. Answering an offer may replace it. */
@@ -392,6 +393,10 @@ export class Call {
     } else if (this.#connection?.localDescription) {
       this.#blockageWatch.start()
     }
+  }
+
+  #handleStillBlocked(): void {
+    this.#dispatch({ kind: 'stillBlocked', usesTurn: this.#findBlockedReason() !== 'no-turn' })
   }
 
   #findBlockedReason(): CallBlockedReason {

@@ -18,7 +18,7 @@ import type { Description, ListedStream, Signal, SignalContent } from './signals
 export interface ConnectionSnapshot {
   /** As in WebRTC. The machine looks for `stable` and `have-local-offer`. */
   readonly signalingState: string
-  /** As in WebRTC. The machine looks for `connected`, `disconnected` and `failed`. */
+  /** As in WebRTC. The machine looks for `connecting`, `connected`, `disconnected` and `failed`. */
   readonly connectionState: string
   readonly hasRemoteDescription: boolean
 }
@@ -36,6 +36,8 @@ export type CallInput<Outgoing> =
   | { readonly kind: 'offerSettled' }
   | { readonly kind: 'connectionStateChanged' }
   | { readonly kind: 'networkChanged' }
+  /** Repeats for as long as a call with streams has no path. */
+  | { readonly kind: 'stillBlocked'; readonly usesTurn: boolean }
   /** The link that carries the signals works again. Those sent in the meantime are lost. */
   | { readonly kind: 'linkRestored' }
 
@@ -145,6 +147,15 @@ export class CallMachine<Outgoing> {
         // This hurries a call that has no path. One that is connected may well stay so, and
         // reconnects only when its state changes.
         this.#tasks.push({ kind: 'reconnectUnlessConnected' })
+        return []
+
+      case 'stillBlocked':
+        // While its TURN server is down, a connection may have no candidates. Its state then never
+        // changes, and the browser does not try that server again by itself.
+        if (input.usesTurn && connection !== undefined && !isAttemptPending(connection)) {
+          this.#tasks.push({ kind: 'reconnectUnlessConnected' })
+        }
+
         return []
 
       case 'linkRestored':
@@ -260,4 +271,9 @@ export class CallMachine<Outgoing> {
 
     return { kind: 'answer', description, theirStreams, needsNewConnection }
   }
+}
+
+/** True while the two sides are negotiating, or the browser is checking their candidates. */
+function isAttemptPending({ signalingState, connectionState }: ConnectionSnapshot): boolean {
+  return signalingState !== 'stable' || connectionState === 'connecting'
 }

@@ -33,7 +33,8 @@ it('reports each long outage once, and no short one', async () => {
     vi.useRealTimers()
   })
   const onBlocked = vi.fn()
-  const watch = new BlockageWatch(() => 'no-turn', onBlocked)
+  const onStillBlocked = vi.fn()
+  const watch = new BlockageWatch(() => 'no-turn', onBlocked, onStillBlocked)
 
   watch.start()
   vi.advanceTimersByTime(CONNECT_MS_MAX - 1)
@@ -48,9 +49,11 @@ it('reports each long outage once, and no short one', async () => {
     }
 
     expect(onBlocked).toHaveBeenCalledTimes(outages)
+    expect(onStillBlocked).toHaveBeenCalledTimes(2 * outages)
 
     const cleared = watch.current?.cleared
     watch.clear()
     await expect(cleared).resolves.toBeUndefined()
+    expect(vi.getTimerCount()).toBe(0)
   }
 })

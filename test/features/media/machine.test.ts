@@ -124,6 +124,23 @@ describe('repairs', () => {
     },
   )
 
+  it.each(['new', 'disconnected', 'failed'])('try TURN again in the state %s', (state) => {
+    const input = { kind: 'stillBlocked', usesTurn: true } as const
+    const stuck = { ...CONNECTED, connectionState: state }
+
+    expect(openCall({ isPolite: false }).run(input, stuck)).toEqual([{ kind: 'restartIce' }])
+    expect(openCall({ isPolite: true }).run(input, stuck)).toEqual([{ kind: 'requestIceRestart' }])
+  })
+
+  it('leave a blocked call alone if it has no TURN server, or an attempt is pending', () => {
+    const { run } = openCall({ isPolite: false })
+    expect(run({ kind: 'stillBlocked', usesTurn: false }, FAILED)).toEqual([])
+
+    for (const pending of [withOwnOffer(NEW), { ...CONNECTED, connectionState: 'connecting' }]) {
+      expect(run({ kind: 'stillBlocked', usesTurn: true }, pending)).toEqual([])
+    }
+  })
+
   it('follow a request to restart ICE only on the impolite side', () => {
     const request = signal({ needsIceRestart: true })
     expect(openCall({ isPolite: false }).run(request, CONNECTED)).toEqual([{ kind: 'restartIce' }])
