@@ -433,10 +433,7 @@ it(
       `127.0.0.1:${turnPort}`,
     )
     const env = Object.fromEntries(
-      settings
-        .trim()
-        .split('\n')
-        .map((line) => line.split('=')),
+      [...settings.matchAll(/^(\w+)=(.*)$/gm)].map(([, name = '', value = '']) => [name, value]),
     )
 
     await using edge = await serve(['--proxy', '127.0.0.1'], {
