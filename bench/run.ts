@@ -25,6 +25,7 @@ import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicSubscribers } from './subscribers.ts'
 import { topicFanOut } from './topics.ts'
+import { bursts, urgentMessage } from './traffic.ts'
 import { training } from './training.ts'
 import { slowUplink } from './uplink.ts'
 
@@ -48,6 +49,8 @@ const ALL: readonly Benchmark[] = [
   distantFile,
   lossyFile,
   distantChat,
+  urgentMessage,
+  ...bursts,
   attachment,
   dhtVisit,
   dhtEdge,
