@@ -38,7 +38,7 @@ const LONGER = [
   'dht/{mesh.sim,discovery}',
   'documents/{checkpoints,hostile-members,live-edits,offline-attachments,presence}.sim',
   'documents/{identity-replacement,interruptions,life-cycle,room-document,schedules,typists}.sim',
-  'load-balancing/strategies.sim',
+  'load-balancing/failover.sim',
   'mail/{forgeries,implementations,secrecy,bursts.sim,refused-puts.sim}',
   'mail-history/*.sim',
   'monitoring/visits.sim',

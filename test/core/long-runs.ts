@@ -4,8 +4,6 @@
 import { spawnSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { balanceReport } from '../../bench/load-balancing/report.ts'
-import { simulateRouting } from '../../bench/routing/simulation.ts'
 import { root } from '../../scripts/paths.ts'
 import { measureRealRoom } from '../rooms/real-room.ts'
 import { crowdedRoom, measureOverload } from '../sim/clients/scenarios/crowded-room.ts'
@@ -79,17 +77,4 @@ export const runs: LongRuns = {
    * fail over.
    */
   outages: { size: 200, run: (clients, { print }) => playOutages(clients, print) },
-  /**
-   * Simulates N links, and compares the paths and TURN servers that they choose with baseline
-   * strategies.
-   */
-  routing: { size: 100_000, run: simulateRouting },
-  /** Compares strategies for choosing a relay, with N clients. */
-  balancing: {
-    size: 100_000,
-    run: (clients, { seed }) => {
-      balanceReport(clients, seed)
-      return { faults: [], counts: {} }
-    },
-  },
 }

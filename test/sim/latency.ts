@@ -15,8 +15,6 @@ export interface Position {
   readonly x: number
   readonly y: number
   readonly accessMs: number
-  /** Set for a PlanetLab host: its index, and its measured round trips to all hosts. */
-  readonly measured?: { readonly host: number; readonly roundTripsMs: readonly number[] }
 }
 
 /**
@@ -79,10 +77,6 @@ export function centreOf(name: Region): Position {
 }
 
 export function oneWayMs(a: Position, b: Position): number {
-  if (a.measured && b.measured) {
-    return Math.max(1, a.measured.roundTripsMs[b.measured.host] as number) / 2
-  }
-
   return (Math.hypot(a.x - b.x, a.y - b.y) + a.accessMs + b.accessMs) / 2
 }
 
@@ -104,7 +98,7 @@ const MEASUREMENTS_FILE = process.env.WAYPOST_PLANETLAB ?? ''
  * exist. The file holds either the published square matrix, of which we take the smaller direction,
  * or only its lower triangle.
  */
-export function measuredRoundTrips(): number[][] | undefined {
+function measuredRoundTrips(): number[][] | undefined {
   if (!existsSync(MEASUREMENTS_FILE)) {
     return undefined
   }

@@ -4,7 +4,6 @@ import { behind } from '../../nat/long-runs.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../../support/long-run.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { compareRows } from './latency-rows.ts'
 import { type Joining, mapTogether, trainTogether } from './pages.ts'
 import { withLosses } from './scenarios.ts'
 import { chatBesideAverages } from './slow-line.ts'
@@ -57,7 +56,6 @@ export const runs: LongRuns = {
     })
   }),
   chat: behind(['ada=full-cone', 'bob=full-cone'], chatBesideAverages),
-  clusters: { size: 20, run: compareRows },
   losses: {
     size: 10_000,
     run(rounds, { seed }) {

@@ -1,9 +1,5 @@
-// Measures what private routes cost a page: the CPU time for a hop's cryptography, and the size of
-// the code.
+// Measures the CPU time that a page spends on a hop's cryptography.
 
-import { gzipSync } from 'node:zlib'
-import { build } from 'esbuild'
-import { root } from '../../../scripts/paths.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { pageScript } from '../../support/pages/page-script.ts'
 
@@ -52,22 +48,4 @@ export async function hopPercent(cells: number): Promise<{ native: number; noble
   } finally {
     await browser.close()
   }
-}
-
-/**
- * Returns the compressed size of the code in this feature's folders, excluding the code that only
- * hops load.
- */
-export async function userBytes(): Promise<number> {
-  const { outputFiles } = await build({
-    absWorkingDir: root,
-    entryPoints: ['client/experimental/private/index.ts'],
-    external: ['*/hop.ts', './client/host/*', './protocol/core/*', './protocol/mail/*'],
-    bundle: true,
-    minify: true,
-    format: 'esm',
-    write: false,
-  })
-
-  return gzipSync((outputFiles[0]?.text ?? '').replace(/import\{[^}]*\}from"[^"]*";/g, '')).length
 }

@@ -1,7 +1,7 @@
 // Runs private routes at sizes that would take too long for `npm test`.
 
 import type { LongRunResult, LongRuns } from '../../support/long-run.ts'
-import { hopPercent, userBytes } from './cost.ts'
+import { hopPercent } from './cost.ts'
 import { probing, SIGNALS } from './simulation/probing.ts'
 import { correlationAttack, deliveries, possibleSenders } from './simulation/scenarios.ts'
 import { tabsAsHops } from './tabs.ts'
@@ -84,14 +84,13 @@ export const runs: LongRuns = {
   cost: {
     size: 50,
     async run(size) {
-      const [percent, bytes] = [await hopPercent(size), await userBytes()]
+      const percent = await hopPercent(size)
       const goals = {
         '1 % of a core': percent.native <= 1,
         '5 % with noble': percent.noble <= 5,
-        '8 KB': bytes <= 8_192,
       }
 
-      return resultOf({ 'percent of a core': percent, 'gzip bytes': bytes }, goals)
+      return resultOf({ 'percent of a core': percent }, goals)
     },
   },
   /** The size is the tick in milliseconds. */

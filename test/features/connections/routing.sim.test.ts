@@ -1,5 +1,4 @@
-// Runs the routing simulation at a small size. `npm run test:long -- core --routing` runs it at
-// full size and prints the results.
+// Compares the client's choice of paths and TURN servers with that of an oracle.
 
 import { expect, it } from 'vitest'
 import { simulateRouting } from '../../../bench/routing/simulation.ts'

@@ -1,7 +1,6 @@
 // Runs topics at sizes that would take too long for `npm test`.
 
 import type { LongRun, LongRuns } from '../../support/long-run.ts'
-import { compareClusters } from './simulation/planetlab.ts'
 import {
   churn,
   edgeLost,
@@ -128,7 +127,6 @@ export const runs: LongRuns = {
   ),
   'few-hostile': attacked(110, 1 / 11),
   'most-hostile': attacked(220, 10 / 11),
-  clusters: { size: 4, run: compareClusters },
   nats: {
     run: async (...all) => (await import('./browser/behind-nats.ts')).behindNats.run(...all),
   },
