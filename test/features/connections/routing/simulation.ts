@@ -1,16 +1,20 @@
 // Simulates the choice of a path and of a TURN server for many new links, with the client's own
-// decision code and with baselines.
+// decision code and with an oracle that knows every round trip.
 
-import type { PathName } from '../../protocol/core/base/traffic.ts'
-import { relayScore } from '../../protocol/core/edge/relay-score.ts'
-import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../protocol/core/webrtc/paths/limits.ts'
-import { PathChoice } from '../../protocol/features/connections/paths/path-choice.ts'
-import { fastestServer, serversToTime } from '../../protocol/features/connections/paths/profile.ts'
-import { measuredLatency, seededLatency } from '../../test/sim/latency.ts'
-import { Random } from '../../test/sim/random.ts'
-import type { LongRunOptions, LongRunResult } from '../../test/support/long-run.ts'
-import { baselines, measured, type Route } from './baselines.ts'
-import { type Host, Internet, REGIONS } from './internet.ts'
+import type { PathName } from '../../../../protocol/core/base/traffic.ts'
+import { relayScore } from '../../../../protocol/core/edge/relay-score.ts'
+import {
+  CLOUDFLARE_TURN_CENTS,
+  RELAY_CENTS,
+} from '../../../../protocol/core/webrtc/paths/limits.ts'
+import { PathChoice } from '../../../../protocol/features/connections/paths/path-choice.ts'
+import {
+  fastestServer,
+  serversToTime,
+} from '../../../../protocol/features/connections/paths/profile.ts'
+import { seededLatency } from '../../../sim/latency.ts'
+import { Random } from '../../../sim/random.ts'
+import { type Host, Internet, minBy, REGIONS } from './internet.ts'
 
 /** Number of phases in a run. Different routes are slow in each phase. */
 const PHASES = 4
@@ -23,20 +27,29 @@ const SLOW_DIRECT = 0.15
 const SLOW_RELAYED = 0.02
 /** Extra round-trip time of the one TURN server that is slow in each phase. */
 const SLOW_SERVER_MS = 150
-/**
- * Number of area pairs between which links are created. It is small, so that the learning
- * strategies get enough data for each pair.
- */
+/** Number of area pairs between which links are created. */
 const AREA_PAIRS = 60
 
 const OURS = 'Waypost'
 const WEBRTC = 'always WebRTC'
+const ORACLE = 'oracle'
+
+interface Route {
+  readonly trueMs: number
+}
+
+const fastestOf = (routes: readonly Route[]) => minBy(routes, ({ trueMs }) => trueMs)
+
+/** Returns one noisy measurement of a round-trip time. */
+function measured(ms: number, random: Random): number {
+  const gaussian =
+    Math.sqrt(-2 * Math.log(1 - random.unit())) * Math.cos(2 * Math.PI * random.unit())
+  return Math.max(1, ms * (1 + 0.06 * gaussian))
+}
 
 /** Collects the round-trip times of all links, grouped by strategy. */
 class Results {
   readonly #ms = new Map<string, number[]>()
-  /** Number of links that had a direct path but chose a path that is more than 2% slower. */
-  slowerThanDirect = 0
 
   add(strategy: string, { trueMs }: Route): void {
     const all = this.#ms.get(strategy) ?? []
@@ -51,19 +64,6 @@ class Results {
 
   ratio(other: string, share: number): number {
     return this.percentile(OURS, share) / this.percentile(other, share)
-  }
-
-  table(title: string): string {
-    const names = [...this.#ms.keys()]
-    const row = (share: number) =>
-      `| p${100 * share} | ${names.map((name) => Math.round(this.percentile(name, share))).join(' | ')} |`
-    return [
-      `| ${title} | ${names.join(' | ')} |`,
-      `|${'---|'.repeat(names.length + 1)}`,
-      row(0.5),
-      row(0.95),
-      '',
-    ].join('\n')
   }
 }
 
@@ -89,12 +89,11 @@ function choosePath(routes: Record<PathName, Route>, directCents: number, random
 }
 
 /**
- * The oracle and the baselines may choose TURN even if a direct path exists, although ICE does not
- * allow real links to do so.
+ * The oracle may choose TURN even if a direct path exists, although ICE does not allow real links
+ * to do so.
  */
 function simulatePaths(internet: Internet, links: number, random: Random): Results {
   const results = new Results()
-  const strategies = Object.entries(baselines(random))
   const areas = Map.groupBy(internet.hosts, ({ area }) => area)
   const pairs = Array.from({ length: AREA_PAIRS }, () =>
     [0, 1].map(() => random.pick([...areas.values()])),
@@ -107,27 +106,19 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
       const weather = random.fork(`${Math.floor((link * PHASES) / links)} ${between} ${share}`)
       return weather.chance(share) ? 60 + 240 * weather.unit() : 0
     }
-    const through = (kind: string, region: number): Route => ({
-      key: `${between} ${kind} ${region}`,
-      expectedMs:
-        internet.betweenRegions(a.region, region) + internet.betweenRegions(b.region, region) + 40,
+    const through = (region: number): Route => ({
       trueMs: internet.toServer(a, region) + internet.toServer(b, region) + slowMs(SLOW_RELAYED),
     })
 
     const direct = {
-      key: between,
-      expectedMs: internet.betweenRegions(a.region, b.region) + 20,
       trueMs: internet.between(a, b) + slowMs(SLOW_DIRECT),
     }
 
-    const [relay, turn] = [through('relay', random.pick([a, b]).region), through('turn', a.region)]
+    const [relay, turn] = [through(random.pick([a, b]).region), through(a.region)]
     const needsTurn = random.chance(NEEDS_TURN)
     const webrtc = needsTurn ? turn : direct
     results.add(WEBRTC, webrtc)
-
-    for (const [name, choose] of strategies) {
-      results.add(name, choose(needsTurn ? [relay, turn] : [direct, relay, turn]))
-    }
+    results.add(ORACLE, fastestOf([webrtc, relay, turn]))
 
     const ours = choosePath(
       { direct: webrtc, relay },
@@ -135,10 +126,6 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
       random,
     )
     results.add(OURS, ours)
-
-    if (!needsTurn && ours.trueMs > 1.02 * direct.trueMs) {
-      results.slowerThanDirect++
-    }
   }
 
   return results
@@ -150,7 +137,6 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
  */
 function simulateTurn(internet: Internet, links: number, random: Random): Results {
   const results = new Results()
-  const strategies = Object.entries(baselines(random))
   const servers = Array.from({ length: REGIONS }, (_, region) => region)
   const perServer = (some: readonly number[], numberOf: (server: number) => number) =>
     Object.fromEntries(some.map((server) => [server, numberOf(server)]))
@@ -165,15 +151,10 @@ function simulateTurn(internet: Internet, links: number, random: Random): Result
     const legMs = (host: Host, server: number) =>
       internet.toServer(host, server) + (server === slow ? SLOW_SERVER_MS / 2 : 0)
     const routes = servers.map((server) => ({
-      key: `${a.region} ${b.region} ${server}`,
-      expectedMs:
-        internet.betweenRegions(a.region, server) + internet.betweenRegions(b.region, server) + 40,
       trueMs: legMs(a, server) + legMs(b, server),
     }))
 
-    for (const [name, choose] of strategies) {
-      results.add(name, choose(routes))
-    }
+    results.add(ORACLE, fastestOf(routes))
 
     const timed = serversToTime(scoresOf(a), scoresOf(b)).map(Number)
     const timesOf = (host: Host) =>
@@ -184,40 +165,17 @@ function simulateTurn(internet: Internet, links: number, random: Random): Result
   return results
 }
 
-/**
- * Uses measured round-trip times if their data file exists next to the project, and the simulator's
- * map otherwise.
- */
-export function simulateRouting(links: number, { seed, print }: LongRunOptions): LongRunResult {
+/** Returns the ratios of our round-trip times to those of the other strategies. */
+export function simulateRouting(links: number, seed: number) {
   const random = new Random(seed)
-  const real = measuredLatency(random)
-  const internet = new Internet(real ?? seededLatency(random))
+  const internet = new Internet(seededLatency(random))
   const paths = simulatePaths(internet, links, random.fork('paths'))
   const turn = simulateTurn(internet, links, random.fork('turn'))
-  print(
-    `Round trips in ms, ${real === undefined ? "on the simulator's map" : 'between hosts of PlanetLab'}\n`,
-  )
-  print(paths.table('path of a new link'))
-  print(turn.table('one of nine TURN servers'))
 
   const shares = [0.05, 0.25, 0.5, 0.75, 0.95, 0.99]
-  const goals = [
-    ['path p95 / oracle', paths.ratio('oracle', 0.95), 1.05],
-    ['TURN p95 / oracle', turn.ratio('oracle', 0.95), 1.1],
-    [
-      'worst percentile / WebRTC',
-      Math.max(...shares.map((share) => paths.ratio(WEBRTC, share))),
-      1.02,
-    ],
-  ] as const
-
   return {
-    faults: goals
-      .filter(([, ratio, max]) => !(ratio <= max))
-      .map(([what, , max]) => `${what} is above ${max}`),
-    counts: {
-      ...Object.fromEntries(goals.map(([what, ratio]) => [what, ratio.toFixed(3)])),
-      'links slower than direct': paths.slowerThanDirect,
-    },
+    pathToOracle: paths.ratio(ORACLE, 0.95),
+    turnToOracle: turn.ratio(ORACLE, 0.95),
+    worstToWebrtc: Math.max(...shares.map((share) => paths.ratio(WEBRTC, share))),
   }
 }

@@ -1,7 +1,7 @@
 // A model of the Internet for routing simulations. Hosts are grouped into 24 areas around central
 // hosts, and the first nine of those centres also represent the regions of an edge.
 
-import type { Latency } from '../../test/sim/latency.ts'
+import type { Latency } from '../../../sim/latency.ts'
 
 const HOSTS = 400
 export const REGIONS = 9
