@@ -4,11 +4,12 @@
 //
 // If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks
 // those two, because installing them would start a web server and a TURN relay on this machine, now
-// and after every boot.
+// and after every boot. It installs the NAT emulator's tools too, whose runs report what is missing.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync } from 'node:fs'
 import {
+  EMULATOR_PACKAGES,
   findProgram,
   missingPlatforms,
   type PlatformName,
@@ -45,9 +46,15 @@ function run(command: string, ...args: string[]): string | undefined {
 const missingServers = () =>
   Object.entries(SERVER_PACKAGES).flatMap(([program, name]) => (findProgram(program) ? [] : [name]))
 
+const missingEmulatorTools = () =>
+  Object.entries(EMULATOR_PACKAGES)
+    .filter(([program]) => !(program in SERVER_PACKAGES) && findProgram(program) === undefined)
+    .flatMap(([, names]) => names.split(' '))
+
 // This comes first, because it empties the folder that the servers are unpacked in.
 run('npm', 'ci', '--prefix', RUNTIMES_FOLDER, '--no-audit')
-const packages = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
+const browsers = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
+const packages = [...browsers, ...missingEmulatorTools()]
 const servers = missingServers()
 if (
   packages.length + servers.length > 0 &&

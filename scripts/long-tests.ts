@@ -1,6 +1,7 @@
 // `npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]` runs the long versions of a feature's
 // randomized tests, which are listed in the `long-runs.ts` of its test folder. If no run is named,
-// all of them run. Passing the same seed reproduces a run.
+// all of them run. Passing the same seed reproduces a run. With `--ignore-speed`, a run does not
+// fail for a goal that needs an idle machine.
 
 import { globSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -42,6 +43,7 @@ for (const [at, word] of words.entries()) {
 }
 const seed = chosen.get('seed') ?? Date.now() % 1_000_000_000
 chosen.delete('seed')
+const ignoresSpeed = chosen.delete('ignore-speed')
 
 const runs = await runsOf(feature)
 const print = (line: string) => console.log(line)
@@ -61,18 +63,18 @@ for (const name of chosen.size === 0 ? all : chosen.keys()) {
   }
 
   const startedMs = performance.now()
-  const { faults, counts } = await run.run(size, { seed, print })
+  const { faults, speedFaults = [], counts } = await run.run(size, { seed, print })
   for (const [what, count] of Object.entries(counts)) {
     print(`${what.padEnd(24)} ${count}`)
   }
 
   print(`${'seconds'.padEnd(24)} ${Math.round((performance.now() - startedMs) / 1_000)}`)
 
-  for (const fault of faults) {
+  for (const fault of [...faults, ...speedFaults]) {
     print(`fault: ${fault}`)
   }
 
-  if (faults.length > 0) {
+  if (faults.length > 0 || (speedFaults.length > 0 && !ignoresSpeed)) {
     process.exitCode = 1
   }
 }

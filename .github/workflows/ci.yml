@@ -21,10 +21,10 @@ jobs:
   test:
     runs-on: ubuntu-latest
     # The tests install Debian's browsers as root. Node 20 is the oldest version on which a fresh
-    # clone must work.
+    # clone must work. The NAT emulator needs a privileged container for its network namespaces.
     container:
       image: node:20-bookworm
-      options: --init --shm-size=2g
+      options: --init --shm-size=2g --privileged
     timeout-minutes: 90
     env:
       WAYPOST_VECTORS: dist/vectors
@@ -39,7 +39,7 @@ jobs:
       - if: ${{ !inputs.all }}
         run: .ci/run
       - if: inputs.all
-        run: npm run install:platforms && npm test -- --all --strict
+        run: npm run install:platforms && npm test -- --all --strict && npm run test:long:ci
       - if: failure()
         uses: actions/upload-artifact@v6
         with:

@@ -30,7 +30,7 @@ jobs:
     timeout-minutes: 180
     strategy:
       fail-fast: false
-      # Runs that need network namespaces, ProVerif or SeaweedFS are started by hand.
+      # The job above includes the runs behind NATs. Those with ProVerif or SeaweedFS are manual.
       matrix:
         run:
           - core --clients --streams

@@ -11,6 +11,7 @@ import { type BrowserContext, chromium, type Page } from 'playwright-core'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 import { root } from '../../scripts/paths.ts'
 import { pageSdk } from '../support/pages/browser.ts'
+import { EMULATOR_PACKAGES, findProgram, SERVERS_FOLDER } from '../support/platforms/programs.ts'
 
 const EMULATOR = join(import.meta.dirname, 'emulator')
 const NATLAB = join(EMULATOR, 'natlab')
@@ -42,18 +43,6 @@ createServer((request, response) => {
 export const edge = EDGE
 export const DASHBOARD = `http://${PAGES_HOST}:8787`
 
-/** The programs that the emulator runs, and the Debian packages that contain them. */
-const PACKAGES = {
-  ip: 'iproute2',
-  sysctl: 'procps',
-  nft: 'nftables',
-  conntrack: 'conntrack',
-  iptables: 'iptables',
-  turnserver: 'coturn',
-  openssl: 'openssl',
-  cc: 'gcc libc6-dev',
-}
-
 /**
  * Tries the kernel features that the emulator uses, in a namespace that disappears when the command
  * ends.
@@ -61,8 +50,7 @@ const PACKAGES = {
 const KERNEL_CHECK = `ip link add veth0 type veth peer name veth1 && ip link add br0 type bridge &&
   nft 'table ip check { chain out { type nat hook postrouting priority 100; masquerade; }; }'`
 
-export const isInstalled = (program: string) =>
-  spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
+export const isInstalled = (program: string) => findProgram(program) !== undefined
 
 /** Describes what this machine lacks, or resolves to undefined if the lab can run. */
 export async function missing(): Promise<string | undefined> {
@@ -74,7 +62,7 @@ export async function missing(): Promise<string | undefined> {
     return 'the NAT emulator needs root, because it creates network namespaces'
   }
 
-  const absent = Object.entries(PACKAGES).filter(([program]) => !isInstalled(program))
+  const absent = Object.entries(EMULATOR_PACKAGES).filter(([program]) => !isInstalled(program))
   if (absent.length > 0) {
     return (
       `the NAT emulator needs ${absent.map(([program]) => program).join(', ')}. ` +
@@ -102,7 +90,9 @@ export const within = (name: string) => [NATLAB, 'exec', name]
 
 /** Runs a command of the emulator, and resolves to its output. */
 export async function natlab(...args: string[]): Promise<string> {
-  const { stdout } = await promisify(execFile)(NATLAB, args)
+  // `npm run install:platforms` unpacks coturn without installing it.
+  const env = { ...process.env, PATH: `${process.env.PATH}:${join(SERVERS_FOLDER, 'usr', 'bin')}` }
+  const { stdout } = await promisify(execFile)(NATLAB, args, { env })
   return stdout.trim()
 }
 

@@ -25,6 +25,8 @@ export interface LongRunOptions {
 export interface LongRunResult {
   /** A one-sentence description of each failure that the run found. */
   readonly faults: readonly string[]
+  /** Failures that depend on the machine's speed. They do not count in CI. */
+  readonly speedFaults?: readonly string[]
   readonly counts: Readonly<Record<string, unknown>>
 }
 

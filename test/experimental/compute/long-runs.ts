@@ -39,13 +39,14 @@ function inPages(
 export const runs: LongRuns = {
   training: inPages(8, async (browser, joining, pages) => {
     const result = await trainTogether(browser, joining, pages)
-    return judged(result, {
+    const verdict = judged(result, {
       '99 % after 30 rounds on all pages': result.lastAccuracies.every(
         (accuracy) => accuracy >= 0.99,
       ),
       'equal models': result.distinctModels === 1,
-      'within 30 s': result.seconds <= 30,
     })
+
+    return { ...verdict, speedFaults: result.seconds <= 30 ? [] : ['training took over 30 s'] }
   }),
   tasks: inPages(1_000, async (browser, joining, tasks) => {
     const result = await mapTogether(browser, joining, 8, tasks)

@@ -90,7 +90,8 @@ export const runs: LongRuns = {
         '5 % with noble': percent.noble <= 5,
       }
 
-      return resultOf({ 'percent of a core': percent }, goals)
+      const { faults: speedFaults, counts } = resultOf({ 'percent of a core': percent }, goals)
+      return { faults: [], speedFaults, counts }
     },
   },
   /** The size is the tick in milliseconds. */

@@ -226,7 +226,8 @@ const people: LongRun = {
       }
 
       return {
-        faults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [],
+        faults: [],
+        speedFaults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [],
         counts,
       }
     } finally {

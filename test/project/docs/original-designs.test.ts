@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { read } from '../../../scripts/repository/repository-files.ts'
+import { LANES } from '../../ci-runs.ts'
 import { SUITES } from '../../suites.ts'
 
 const page = read('docs/original-designs.md')
@@ -40,13 +41,13 @@ it('opens with the totals of its rows', () => {
 
 const testsInCi = [...SUITES.standard, ...SUITES.integration]
 
-/** Only real NATs can show hole punching and port prediction, and emulating them needs root. */
-const ROWS_THAT_NEED_ROOT = [15, 16, 18]
+it('cites a test that CI runs for every system', () => {
+  const citations = [
+    ...testsInCi.map((file) => `(../${file})`),
+    ...LANES.nats.map((run) => `\`long ${run.replace(/ \d+$/, '')}\``),
+  ]
 
-it('cites a test that CI runs for every system that needs no root', () => {
-  const unguarded = rows.filter((row) => !testsInCi.some((file) => row.includes(`(../${file})`)))
-
-  expect(unguarded.map((row) => Number.parseInt(row.slice(2), 10))).toEqual(ROWS_THAT_NEED_ROOT)
+  expect(rows.filter((row) => !citations.some((each) => row.includes(each)))).toEqual([])
 })
 
 it('has the demo and the playground in CI', () => {

@@ -20,6 +20,18 @@ export const RUNTIMES_FOLDER = join(import.meta.dirname, 'runtimes')
 /** Where `npm run install:platforms` unpacks Debian's Caddy and coturn. */
 export const SERVERS_FOLDER = join(RUNTIMES_FOLDER, 'node_modules', '.debian')
 
+/** The programs that the NAT emulator runs, and the Debian packages that contain them. */
+export const EMULATOR_PACKAGES = {
+  ip: 'iproute2',
+  sysctl: 'procps',
+  nft: 'nftables',
+  conntrack: 'conntrack',
+  iptables: 'iptables',
+  turnserver: 'coturn',
+  openssl: 'openssl',
+  cc: 'gcc libc6-dev',
+}
+
 const START_TIMEOUT_MS = 90_000
 const OUTPUT_LENGTH_MAX = 4_000
 
