@@ -4,7 +4,7 @@
 //
 // If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks
 // those two, because installing them would start a web server and a TURN relay on this machine, now
-// and after every boot. It installs the NAT emulator's tools too, whose runs report what is missing.
+// and after every boot. It installs the NAT emulator's tools too.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync } from 'node:fs'

@@ -27,7 +27,7 @@ async function runLane(runs: readonly string[]): Promise<string[]> {
   const usesEmulator = runs === LANES.nats
   const obstacle = usesEmulator ? await missing() : undefined
   if (obstacle !== undefined) {
-    return [`This machine cannot run the ${runs.length} tests behind NATs, because ${obstacle}`]
+    return [`This machine cannot run the tests behind NATs, because ${obstacle}`]
   }
 
   const failures: string[] = []

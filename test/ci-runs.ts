@@ -15,13 +15,15 @@ export const LANES = {
     'node --pairs',
     'node --prediction 1',
     'media --{nat,turn,refused}',
+
+    // These rebuild dist/, which must not happen while the emulator's edge is using it.
+    'conformance --{publint,types}',
   ),
 
   edges: expand(
     'agreement --real-edge 4',
     'compute --tasks 100',
     'compute --training 8',
-    'conformance --{publint,types}',
     'core --{outages,visitors,storage} 4',
     'core --real-room 30',
     'dht --kills 1',
