@@ -209,7 +209,7 @@ export const STRATEGIES: Readonly<Record<BalancerStrategy, (random: Random) => S
  * Maximum load of a target under consistent hashing, as a multiple of its fair share. Beyond that,
  * a key goes to its next target.
  */
-export const LOAD_FACTOR_MAX = 1.25
+const LOAD_FACTOR_MAX = 1.25
 /** A target in an unknown region counts as being on the other side of the Earth. */
 const UNKNOWN_MILES = 12_500
 /** The load counts as at most this distance, so it only breaks ties within a region. */
@@ -288,16 +288,13 @@ function consistentHash(targets: readonly Target[], { key }: Caller): number {
 }
 
 /** Returns the index of the cheapest healthy target, or of the cheapest one if none is healthy. */
-export function cheapestHealthy(
-  targets: readonly Target[],
-  cost: (target: Target) => number,
-): number {
+function cheapestHealthy(targets: readonly Target[], cost: (target: Target) => number): number {
   const costs = targets.map((target) => cost(target) + (target.isHealthy ? 0 : UNHEALTHY_PENALTY))
   return costs.indexOf(Math.min(...costs))
 }
 
 /** Returns a random index. A target with twice the share is twice as likely. */
-export function pickWeighted(
+function pickWeighted(
   targets: readonly Target[],
   random: Random,
   getShare: (target: Target) => number,

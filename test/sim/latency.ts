@@ -47,19 +47,6 @@ export function seededLatency(random: Random): Latency {
   return (from, to) => oneWayMs(locate(from), locate(to))
 }
 
-/**
- * Returns a function that gives each host's region. For the same `random`, it matches the positions
- * that `seededLatency` uses.
- */
-export function seededRegion(random: Random): (name: string) => Region {
-  return (name) => pickRegion(random.fork(name)).region
-}
-
-/** Returns the fraction of all hosts that are in the region. */
-export function peopleIn(region: Region): number {
-  return (REGIONS.find((known) => known.region === region)?.weight ?? 0) / 100
-}
-
 function pickRegion(random: Random): (typeof REGIONS)[number] {
   let remaining = random.below(100)
   const region = REGIONS.find(({ weight }) => {

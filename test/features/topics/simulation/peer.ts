@@ -43,8 +43,6 @@ export interface PeerTraits {
   /** Whether the peer announces messages but never sends them. */
   readonly isDropper: boolean
   readonly network: number
-  /** The location that the edge reports. By default, it follows from `place`. */
-  readonly cell?: number
 }
 
 /** The parts of the simulation that a peer uses. */
@@ -55,8 +53,6 @@ export interface PeerWorld {
   readonly random: () => number
   readonly bytes: { bodies: number; other: number }
   readonly settings: ConnectionSettings
-  /** Counts the links that peers tried to open, and the placements that they published. */
-  readonly upkeep: { links: number; placements: number }
   described(peer: SimPeer): void
   canLink(a: SimPeer, b: SimPeer): boolean
   enterGroups(peer: SimPeer, count: number): void
@@ -116,7 +112,7 @@ export class SimPeer implements RelayClient {
     const square = toGridCell(place.y * 0.3, place.x * 0.66)
     this.member = {
       peer: this.name,
-      cell: traits.cell ?? square,
+      cell: square,
       network,
       joinedAtMs,
       isForwarder: !isPhone,
@@ -342,7 +338,6 @@ export class SimPeer implements RelayClient {
         } as const
 
         // Both ends hold the link, and opening it takes five round trips.
-        world.upkeep.links += Number(this.number < other.number)
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
           this.dispatchTopology(link),
         )

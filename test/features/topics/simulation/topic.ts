@@ -13,7 +13,7 @@ import type { RelaySettings } from '../../../../protocol/features/topics/relay/l
 import { oneWayMs, randomPosition } from '../../../sim/latency.ts'
 import { Random } from '../../../sim/random.ts'
 import type { ToyOptions } from '../toy-messages.ts'
-import { type PeerTraits, type PeerWorld, SimPeer } from './peer.ts'
+import { type PeerWorld, SimPeer } from './peer.ts'
 import { RelayTree } from './relay-tree.ts'
 import { TimeWheel } from './time-wheel.ts'
 
@@ -29,8 +29,6 @@ export interface TopicSetup {
   readonly hasLinks?: boolean
   readonly relay?: Partial<RelaySettings>
   readonly connections?: Partial<ConnectionSettings>
-  /** Overrides the random traits of a subscriber. */
-  readonly traits?: (number: number) => Partial<PeerTraits>
 }
 
 interface Published {
@@ -61,7 +59,6 @@ export class SimTopic implements PeerWorld {
   readonly random = () => this.draws.unit()
   readonly bytes = { bodies: 0, other: 0 }
   readonly settings: ConnectionSettings
-  readonly upkeep = { links: 0, placements: 0 }
   readonly #setup: TopicSetup
   readonly #groups = new Map<
     number,
@@ -121,7 +118,6 @@ export class SimTopic implements PeerWorld {
       isDropper,
       isPhone: draws.chance(phones),
       network: 1 + draws.below(NETWORKS),
-      ...this.#setup.traits?.(number),
     }
 
     const peer = new SimPeer(this, number, traits)
@@ -287,7 +283,6 @@ export class SimTopic implements PeerWorld {
   }
 
   described(peer: SimPeer): void {
-    this.upkeep.placements++
     this.#changed.add(this.#homes.get(peer) as number)
   }
 
