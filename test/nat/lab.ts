@@ -8,8 +8,10 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { type BrowserContext, chromium, type Page } from 'playwright-core'
+import { dashboardFiles, writeDashboardAssets } from '../../scripts/build-dashboard.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 import { root } from '../../scripts/paths.ts'
+import { sourceConfig } from '../../scripts/source-edge.ts'
 import { pageSdk } from '../support/pages/browser.ts'
 import { EMULATOR_PACKAGES, findProgram, SERVERS_FOLDER } from '../support/platforms/programs.ts'
 
@@ -43,14 +45,26 @@ createServer((request, response) => {
 export const edge = EDGE
 export const DASHBOARD = `http://${PAGES_HOST}:8787`
 
-/**
- * Tries the kernel features that the emulator uses, in a namespace that disappears when the command
- * ends.
- */
-const KERNEL_CHECK = `ip link add veth0 type veth peer name veth1 && ip link add br0 type bridge &&
-  nft 'table ip check { chain out { type nat hook postrouting priority 100; masquerade; }; }'`
+/** Tries the kernel features that the emulator uses. */
+const KERNEL_CHECK = `
+  mount --bind /etc/hosts /etc/hosts
+  mount -t tmpfs tmpfs /run
+  ip netns add check
+  ip netns exec check sh -c 'echo 1 > /proc/sys/net/ipv4/ip_forward'
+  ip link add veth0 type veth peer name veth1
+  ip link add br0 type bridge
+  for rules in *.nft; do unshare --net nft -I . -f "$rules"; done
+  conntrack -F`
 
-export const isInstalled = (program: string) => findProgram(program) !== undefined
+/** Runs a script in namespaces that disappear when it ends. Returns its error, if it fails. */
+export function tryInNamespace(script: string): string | undefined {
+  const args = ['--net', '--mount', 'sh', '-ec', script]
+  const { status, stderr, error } = spawnSync('unshare', args, { cwd: join(EMULATOR, 'rules') })
+
+  return status === 0 ? undefined : String(error ?? stderr).trim()
+}
+
+const isInstalled = (program: string) => findProgram(program) !== undefined
 
 /** Describes what this machine lacks, or resolves to undefined if the lab can run. */
 export async function missing(): Promise<string | undefined> {
@@ -70,9 +84,9 @@ export async function missing(): Promise<string | undefined> {
     )
   }
 
-  const { status, stderr, error } = spawnSync('unshare', ['--net', 'sh', '-c', KERNEL_CHECK])
-  if (status !== 0) {
-    return `the NAT emulator needs network namespaces, veth, bridges and nftables NAT, which a container has only if it is privileged: ${String(error ?? stderr).trim()}`
+  const refusal = tryInNamespace(KERNEL_CHECK)
+  if (refusal !== undefined) {
+    return `the NAT emulator needs network namespaces, veth, bridges and nftables NAT, which a container has only if it is privileged: ${refusal}`
   }
 
   if ((await findBrowser()) === undefined) {
@@ -188,10 +202,7 @@ export class Lab {
     writeFileSync(join(this.#folder, 'sdk.js'), await pageSdk())
     this.#inServer(process.execPath, '-e', PAGE_SERVER, this.#folder, '8788')
 
-    const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(
-      ([name, value]) => ['--var', `${name}:${value}`],
-    )
-    const entry = join(import.meta.dirname, 'worker.edge.ts')
+    const config = await this.#writeEdgeConfig(settings)
     const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
     const flags = ['--local', '--ip', SERVER, '--port', '8787', '--inspector-port', '0']
     const state = [
@@ -200,7 +211,7 @@ export class Lab {
       '--show-interactive-dev-session=false',
     ]
 
-    this.#inServer(process.execPath, wrangler, 'dev', entry, ...flags, ...state, ...vars)
+    this.#inServer(process.execPath, wrangler, 'dev', '--config', config, ...flags, ...state)
     const untilMs = Date.now() + EDGE_START_MS_MAX
     const probe = `fetch('${EDGE}/health').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))`
     while (!(await this.#succeeds(process.execPath, '-e', probe))) {
@@ -210,6 +221,26 @@ export class Lab {
 
       await sleep(500)
     }
+  }
+
+  /** Returns its path. Unlike wrangler.toml, it builds nothing in dist/, which other runs use. */
+  async #writeEdgeConfig(settings: Readonly<Record<string, string>>): Promise<string> {
+    const directory = join(this.#folder, 'assets')
+    writeDashboardAssets(directory, await dashboardFiles())
+
+    const source = sourceConfig()
+    const classes = source.durable_objects.bindings.map(({ class_name }) => class_name)
+    const config = {
+      ...source,
+      main: join(import.meta.dirname, 'worker.edge.ts'),
+      assets: { directory, binding: 'ASSETS' },
+      migrations: [{ tag: 'lab', new_sqlite_classes: classes }],
+      vars: { ...source.vars, FEATURES: '*', NETWORKS: '*', ...settings },
+    }
+
+    const path = join(this.#folder, 'wrangler.json')
+    writeFileSync(path, JSON.stringify(config))
+    return path
   }
 
   async #succeeds(...command: string[]): Promise<boolean> {
@@ -222,7 +253,12 @@ export class Lab {
   #inServer(...command: string[]): void {
     const child = spawn(NATLAB, ['exec', 'srv', ...command], {
       cwd: root,
-      env: { ...process.env, CI: '1', WRANGLER_SEND_METRICS: 'false' },
+      env: {
+        ...process.env,
+        CI: '1',
+        WRANGLER_SEND_METRICS: 'false',
+        WRANGLER_REGISTRY_PATH: join(this.#folder, 'registry'),
+      },
       stdio: 'ignore',
       detached: true,
     })
