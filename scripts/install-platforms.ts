@@ -2,9 +2,9 @@
 // Debian's builds of Firefox and WebKitGTK, and the pinned releases of Bun and Deno. It fails if
 // any of them is still missing afterwards, so that CI cannot skip one unnoticed.
 //
-// If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks
-// those two, because installing them would start a web server and a TURN relay on this machine, now
-// and after every boot. It installs the NAT emulator's tools too.
+// If it can, it also installs the NAT emulator's tools, and fetches Debian's Caddy, coturn and
+// miniupnpd. It only unpacks those three, because installing them would start servers on this
+// machine, now and after every boot.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync } from 'node:fs'
@@ -22,8 +22,13 @@ const DEBIAN_PACKAGES: Partial<Record<PlatformName, readonly string[]>> = {
   WebKit: ['webkit2gtk-driver', 'xvfb'],
 }
 
-/** The package of each program that the self-hosting tests need. */
-const SERVER_PACKAGES = { caddy: 'caddy', turnserver: 'coturn', curl: 'curl' }
+/** The package of each program that is only unpacked. */
+const SERVER_PACKAGES = {
+  caddy: 'caddy',
+  turnserver: 'coturn',
+  miniupnpd: 'miniupnpd-nftables',
+  curl: 'curl',
+}
 
 /**
  * Returns the command's output, or undefined if it failed. Its errors are printed, and what is
@@ -82,7 +87,7 @@ if (
 }
 if (missingServers().length > 0) {
   console.warn(
-    `The tests of self-hosting behind a proxy will be skipped. They need: ${missingServers().join(', ')}.`,
+    `Some tests of self-hosting and NATs will be skipped. They need: ${missingServers().join(', ')}.`,
   )
 }
 

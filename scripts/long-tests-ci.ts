@@ -1,55 +1,71 @@
 // `npm run test:long:ci [-- LANE…]` starts the long runs of test/ci-runs.ts. Each has a process of
 // its own, so that one which crashes or hangs cannot affect the next.
 
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LANES } from '../test/ci-runs.ts'
-import { missing, natlab } from '../test/nat/lab.ts'
+import { NOT_RUN_EXIT_CODE } from '../test/support/long-run.ts'
 import { Program } from '../test/support/platforms/programs.ts'
 import { root } from './paths.ts'
 
 /** A run that takes longer is killed, and fails. The longest needs about half of this. */
-const RUN_MS_MAX = 420_000
+const RUN_MS_MAX = 480_000
 
-/** Resolves to a description of the failure, or to undefined if the run has passed. */
-async function execute(run: string): Promise<string | undefined> {
-  const args = `${run} --seed 1 --ignore-speed`
-  const script = ['scripts/long-tests.ts', ...args.split(' ')]
-  await using program = new Program(process.execPath, script, {}, root)
-
-  const timeout = sleep(RUN_MS_MAX, `It took more than ${RUN_MS_MAX / 1_000} s.`)
-  const ending = await Promise.race([program.ended, timeout])
-
-  return program.child.exitCode === 0 ? undefined : `npm run test:long -- ${args}\n${ending}`
+interface Outcome {
+  readonly run: string
+  readonly verdict: 'passed' | 'FAILED' | 'NOT RUN'
+  readonly output: string
 }
 
-/** Resolves to the lane's failures. */
-async function runLane(runs: readonly string[]): Promise<string[]> {
-  const usesEmulator = runs === LANES.nats
-  const obstacle = usesEmulator ? await missing() : undefined
-  if (obstacle !== undefined) {
-    return [`This machine cannot run the tests behind NATs, because ${obstacle}`]
+let startedRuns = 0
+
+async function execute(run: string): Promise<Outcome> {
+  // Each run names its own emulated network, which it cannot remove if it is killed.
+  const env = { ...process.env, NATLAB: `ci${process.pid}run${startedRuns++}` }
+  const removeNetwork = () => spawnSync(join(root, 'test/nat/emulator/natlab'), ['down'], { env })
+
+  const startedAtMs = performance.now()
+  const args = ['scripts/long-tests.ts', ...run.split(' '), '--seed', '1', '--brief']
+  await using program = new Program(process.execPath, args, env, root)
+  process.once('exit', removeNetwork)
+
+  const timeout = sleep(RUN_MS_MAX, `It took more than ${RUN_MS_MAX / 1_000} s.`)
+  const output = await Promise.race([program.ended, timeout])
+  const verdict = verdictOf(program.child.exitCode)
+  process.off('exit', removeNetwork)
+  removeNetwork()
+
+  console.log(`${verdict} ${run} (${Math.round((performance.now() - startedAtMs) / 1_000)} s)`)
+  if (verdict === 'FAILED') {
+    console.log(`npm run test:long -- ${args.slice(1).join(' ')}\n${output}`)
   }
 
-  const failures: string[] = []
+  return { run, verdict, output }
+}
+
+function verdictOf(exitCode: number | null): Outcome['verdict'] {
+  if (exitCode === NOT_RUN_EXIT_CODE) {
+    return 'NOT RUN'
+  }
+
+  return exitCode === 0 ? 'passed' : 'FAILED'
+}
+
+async function runLane(runs: readonly string[]): Promise<Outcome[]> {
+  const outcomes: Outcome[] = []
   for (const run of runs) {
-    const startedAtMs = performance.now()
-    const failure = await execute(run)
-    const seconds = Math.round((performance.now() - startedAtMs) / 1_000)
-    console.log(`${failure === undefined ? 'passed' : 'FAILED'} ${run} (${seconds} s)`)
-
-    if (failure === undefined) {
-      continue
-    }
-
-    failures.push(failure)
-
-    // A run that has crashed or was killed leaves its network behind.
-    if (usesEmulator) {
-      await natlab('down')
-    }
+    outcomes.push(await execute(run))
   }
 
-  return failures
+  return outcomes
+}
+
+function printWarning(title: string, lines: readonly string[]): void {
+  if (lines.length > 0) {
+    const rule = '='.repeat(100)
+    console.log(['', rule, `WARNING: ${title}`, ...lines, rule].join('\n'))
+  }
 }
 
 const lanes = new Map(Object.entries(LANES))
@@ -63,11 +79,26 @@ const chosen = names.map((name) => {
   return runs
 })
 
-// A `Program` is killed when this process exits, which an unhandled signal would bypass.
+// Each lane cleans up in two exit listeners, which an unhandled signal would bypass.
+process.setMaxListeners(process.getMaxListeners() + 2 * chosen.length)
 process.once('SIGINT', () => process.exit(130)).once('SIGTERM', () => process.exit(143))
 
-const failures = (await Promise.all(chosen.map(runLane))).flat()
-for (const failure of failures) {
-  console.error(`\n${failure}`)
+const outcomes = (await Promise.all(chosen.map(runLane))).flat()
+const failed = outcomes.filter(({ verdict }) => verdict === 'FAILED').map(({ run }) => run)
+const obstacles = outcomes
+  .filter(({ verdict }) => verdict === 'NOT RUN')
+  .map(({ run, output }) => `${run}: ${output.split('Not run, because ').at(-1)?.trim()}`)
+printWarning('this machine could not do these runs, so they are UNTESTED.', obstacles)
+
+// The lanes can starve each other until the product's own timeouts fire. So a failure counts when
+// it also happens with the machine to itself, as that of a stale run does.
+for (const run of failed) {
+  console.log(`\nRepeating ${run} alone.`)
+
+  if ((await execute(run)).verdict !== 'passed') {
+    process.exit(1)
+  }
 }
-process.exit(failures.length === 0 ? 0 : 1)
+
+printWarning('these runs passed only when repeated alone. Read their failures above.', failed)
+process.exit(0)

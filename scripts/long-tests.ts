@@ -1,12 +1,12 @@
 // `npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]` runs the long versions of a feature's
 // randomized tests, which are listed in the `long-runs.ts` of its test folder. If no run is named,
-// all of them run. Passing the same seed reproduces a run. With `--ignore-speed`, a run does not
-// fail for a goal that needs an idle machine.
+// all of them run. Passing the same seed reproduces a run. `--brief` chooses the short form that
+// CI runs.
 
 import { globSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import type { LongRuns } from '../test/support/long-run.ts'
+import { type LongRuns, NOT_RUN_EXIT_CODE } from '../test/support/long-run.ts'
 import { root } from './paths.ts'
 
 const files = new Map(
@@ -43,7 +43,7 @@ for (const [at, word] of words.entries()) {
 }
 const seed = chosen.get('seed') ?? Date.now() % 1_000_000_000
 chosen.delete('seed')
-const ignoresSpeed = chosen.delete('ignore-speed')
+const isBrief = chosen.delete('brief')
 
 const runs = await runsOf(feature)
 const print = (line: string) => console.log(line)
@@ -57,24 +57,26 @@ for (const name of chosen.size === 0 ? all : chosen.keys()) {
   const size = chosen.get(name) ?? run.size ?? 1
   print(`\n── ${feature} --${name} ${size} --seed ${seed}`)
 
-  if (chosen.size === 0 && run.skipReason !== undefined) {
-    print(`Skipped, because ${run.skipReason}.`)
+  const obstacle = await run.findObstacle?.()
+  if (obstacle !== undefined) {
+    print(`Not run, because ${obstacle}`)
+    process.exitCode ??= NOT_RUN_EXIT_CODE
     continue
   }
 
   const startedMs = performance.now()
-  const { faults, speedFaults = [], counts } = await run.run(size, { seed, print })
+  const { faults, counts } = await run.run(size, { seed, print, isBrief })
   for (const [what, count] of Object.entries(counts)) {
     print(`${what.padEnd(24)} ${count}`)
   }
 
   print(`${'seconds'.padEnd(24)} ${Math.round((performance.now() - startedMs) / 1_000)}`)
 
-  for (const fault of [...faults, ...speedFaults]) {
+  for (const fault of faults) {
     print(`fault: ${fault}`)
   }
 
-  if (faults.length > 0 || (speedFaults.length > 0 && !ignoresSpeed)) {
+  if (faults.length > 0) {
     process.exitCode = 1
   }
 }

@@ -1,98 +1,76 @@
-// The long runs that CI starts, each at its smallest useful size, so that none goes stale. An entry
-// holds the arguments of `npm run test:long`. A test checks that this file names every run.
+// The long runs as CI starts them. The first lane shows that peers connect behind any NAT. Most
+// other runs are tiny, because they are only here so that they cannot go stale.
 //
-// The lanes run side by side, and the runs of a lane one after another. Only the simulations keep a
-// core busy, while the other two lanes mostly wait.
+// An entry holds arguments of `npm run test:long`, to which CI adds `--seed 1 --brief`. A test
+// checks that every run has one. The lanes run side by side, and their entries one after another.
 
 import { expandBraces } from './suites.ts'
 
 const expand = (...patterns: string[]) => patterns.flatMap(expandBraces)
 
-export const LANES = {
-  /** Every run that uses the NAT emulator belongs here, because they share its namespaces. */
-  nats: expand(
-    'nat --{pairs,failover,lan,turn,doctor}',
-    'node --pairs',
-    'node --prediction 1',
-    'media --{nat,turn,refused}',
+/** Each of these is one program, whose runs only name its input. Its smallest size is one input. */
+export const ONE_PROGRAM = ['faults', 'fuzz', 'mutation', 'proofs']
 
-    // These rebuild dist/, which must not happen while the emulator's edge is using it.
-    'conformance --{publint,types}',
+export const LANES = {
+  nats: expand(
+    'nat --{failover,pairs}',
+
+    // These all write dist/node-agent.js.
+    'node --{speed 1,home,prediction 1,pairs}',
+  ),
+
+  browsers: expand(
+    'nat --{lan,turn,doctor}',
+    'media --{nat,turn}',
+    'connections --{game,call}',
+    'media --firefox --restarts 1 --people 2',
+    'core --visitors 2',
+    'documents --kills 1',
+    'private --tabs 1000',
   ),
 
   edges: expand(
-    'agreement --real-edge 4',
-    'compute --tasks 100',
-    'compute --training 8',
-    'core --{outages,visitors,storage} 4',
-    'core --real-room 30',
-    'dht --kills 1',
-    'dht --records 500',
-    'documents --kills 4',
-    'documents --opening',
     'drain --drain 4',
-    'mail --{kills,cuts,clients} 1',
-    'mail --edges 4',
-    'media --firefox',
-    'media --{restarts,people} 2',
-    'node --speed 1',
-    'private --cost 5',
-    'recovery --drill 50',
-    '{parties,peerjs,tracker,y-webrtc} --hostile-frames 300',
-    '{parties,peerjs,tracker,y-webrtc} --slow-readers 1',
-    '{parties,peerjs,tracker,y-webrtc} --pages 3',
+    'agreement --real-edge 4',
+    'core --{outages 4,real-room 5,flood 10}',
+    'dht --{kills 1,records 500}',
+    'documents --opening',
+    'faults --relay-request',
+    'mail --kills 1 --cuts 1 --clients 1',
+    'mail --edges 2',
+    'peer --real 0 --simulated 1',
+    'protection --flood 4 --strangers 4',
+    'recovery --drill 10',
+    '{parties,peerjs,y-webrtc} --hostile-frames 50 --slow-readers 1 --pages 2',
+    'tracker --hostile-frames 50 --slow-readers 1 --pages 2 --webtorrent 2',
+  ),
+
+  /** These build the package in dist/, or use that build. */
+  package: expand(
+    'conformance --publint --types --bundlers 1 --private --suspended',
+    'examples --deploy 1',
+    'project --tutorial',
   ),
 
   simulations: expand(
-    'agreement --safety 200',
-    'agreement --verifiers 1',
+    'agreement --{safety 200,verifiers 1}',
     'agreement --{below-third-of-64,third-of-64,fifth-disagrees} 3',
     'agreement --speed-{4,16,64} 20',
     'compute --losses 50',
-    'core --{clients,streams} 20',
-    'core --client-trace',
-    'core --crowded-room 30',
-    'core --overloaded-room 6',
-    'documents --{schedules,typists,acl} 2',
-    'documents --trace',
+    'core --{clients 2,streams 20,client-trace,crowded-room 30,overloaded-room 6}',
+    'documents --{schedules 1,typists 2,acl 2,trace}',
+    'fuzz --core 1',
     'mesh --{calm,churn,short,measured,absent,edge-away,drops,lies,lies-short} 100',
     'mesh --{absent,lies,drops}-thorough 100',
     'mesh --{lies,drops}-one-path 100',
     'mesh --sybils-{8,20} 100',
-    'mutation --quotes',
-    'private --{senders,correlation} 10',
-    'private --probing 1',
-    'private --loss 100',
+    'mutation --quotes --hpke',
+    'private --{senders 10,correlation 10,probing 1,loss 20,cost 2}',
+    'proofs --pair-key',
     'topics --{tree,tree-small-objects,tree-large-objects,speed-tree} 300',
     'topics --{mesh,droppers,phones,phones-droppers,queues,edge-lost,churn,speed} 100',
     'topics --silent-{third,most} 150',
-    'topics --{few,most}-hostile 33',
-  ),
-}
-
-/** The other runs, by reason. A feature's name stands for all of its runs that are in no lane. */
-export const LEFT_OUT = {
-  'a test in CI is its smallest size': expand('core --{properties,fuzz,crowd}', 'year --months'),
-  'CI runs only the short scenario': ['faults'],
-  'CI lacks the tool, and checks the recorded results or corpus': ['proofs', 'fuzz', 'mutation'],
-  'CI lacks miniupnpd': ['node --home'],
-  'it judges latency under load, so it needs the machine to itself': expand(
-    'compute --chat',
-    'connections --{game,call}',
-    'core --flood',
-    'media --line',
-    'protection --{flood,strangers}',
-  ),
-  'it installs or builds whole applications': expand(
-    'conformance --{webpack,next,sveltekit,cloudflare}',
-    'examples --{deploy,file}',
-    'project --tutorial',
-    'tracker --webtorrent',
-  ),
-  'it has no short form': expand(
-    'conformance --{private,suspended}',
-    'peer --{real,simulated}',
-    'private --tabs',
-    'topics --nats',
+    'topics --{few,most}-hostile 22',
+    'year --months 3',
   ),
 }

@@ -20,6 +20,22 @@ jobs:
     with:
       all: true
 
+  larger:
+    runs-on: ubuntu-latest
+    container:
+      image: node:24-trixie
+      options: --init --shm-size=2g
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: FUZZ_TIMES=16 CROWD=1000 npm test -- signaling-room/fuzz.edge signaling-room/rooms.edge
+      - run: PROPERTY_SEED=$((SEED % 1000000000)) npm test -- --all --project machines
+        env:
+          SEED: ${{ inputs.seed || github.run_id }}
+
   long:
     name: ${{ matrix.run }}
     runs-on: ubuntu-latest
@@ -34,7 +50,7 @@ jobs:
       matrix:
         run:
           - core --clients --streams
-          - core --properties --fuzz --crowd --flood --outages
+          - core --flood --outages
           - faults --scenarios --evicting
           - faults --served --server-crash --server-restart
           - mail

@@ -33,6 +33,9 @@ interface Context extends LongRunOptions {
   readonly stack: AsyncDisposableStack
 }
 
+const choosePlatforms = (isBrief = false) =>
+  isBrief ? (['Chromium', 'Node'] as const) : [...BROWSERS, ...RUNTIMES]
+
 let packed: string | undefined
 
 /**
@@ -131,13 +134,44 @@ function application(name: string, { rendersOnServer = false } = {}): LongRun {
   })
 }
 
+const APPLICATIONS = Object.entries({
+  webpack: application('webpack'),
+  next: application('next', { rendersOnServer: true }),
+  sveltekit: application('sveltekit', { rendersOnServer: true }),
+  cloudflare: application('cloudflare'),
+})
+
+/** The size is the number of applications. */
+const bundlers: LongRun = {
+  size: APPLICATIONS.length,
+  async run(size, options) {
+    const faults: string[] = []
+    const counts: Record<string, unknown> = {}
+
+    for (const [name, { run }] of APPLICATIONS.slice(0, size)) {
+      const result = await run(1, options)
+      faults.push(...result.faults.map((fault) => `${name}: ${fault}`))
+      counts[name] = result.counts.page
+    }
+
+    return { faults, counts }
+  },
+}
+
 /** Runs a linter for packages on the tarball. */
-function linter(specifier: string, command: string, ...options: string[]): LongRun {
-  return withPackage(async ({ tarball, stack, print }) => {
+function linter(
+  specifier: string,
+  command: string,
+  options: readonly string[],
+  briefOptions: readonly string[] = [],
+): LongRun {
+  return withPackage(async ({ tarball, stack, print, isBrief }) => {
     const folder = temporaryFolder(stack)
     writeFileSync(join(folder, 'package.json'), '{}')
     await npm(folder, ['install', '--no-audit', '--no-fund', specifier])
-    print(await npm(folder, ['exec', '--no', '--', command, tarball, ...options]))
+
+    const args = [tarball, ...options, ...(isBrief ? briefOptions : [])]
+    print(await npm(folder, ['exec', '--no', '--', command, ...args]))
 
     return {}
   })
@@ -147,7 +181,7 @@ function linter(specifier: string, command: string, ...options: string[]): LongR
  * Each platform sends a private message to the next one. Node processes supply the nine hops and
  * the other users that the routes need.
  */
-const privateMessages = withPackage(async ({ tarball, stack, print }) => {
+const privateMessages = withPackage(async ({ tarball, stack, print, isBrief }) => {
   const platforms = stack.use(await Platforms.install(tarball))
   const host = await platforms.openProcess('Node')
   const edge = await host.startEdge({ vars: { FEATURES: 'private', PRIVATE_TICK_MS: 2_000 } })
@@ -155,7 +189,7 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
   await (await platforms.openProcess('Node')).openCrowd(edge, { hops: 9, users: 8 })
 
   const ring: { name: string; peer: Peer }[] = []
-  for (const name of [...BROWSERS, ...RUNTIMES]) {
+  for (const name of choosePlatforms(isBrief)) {
     const peer = await platforms.open(name)
     await peer.connect(edge, name)
     await peer.openRoutes(false)
@@ -186,7 +220,7 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
  * Stops all six platforms until the edge has removed them from their room. When they resume, each
  * must rejoin and get its mail.
  */
-const suspended = withPackage(async ({ tarball, stack }) => {
+const suspended = withPackage(async ({ tarball, stack, isBrief }) => {
   const platforms = stack.use(await Platforms.install(tarball))
   const host = await platforms.openProcess('Node')
   const edge = await host.startEdge({})
@@ -195,7 +229,7 @@ const suspended = withPackage(async ({ tarball, stack }) => {
   await host.join('room', 'host')
 
   const sleepers: { name: string; peer: Peer; id: PeerId }[] = []
-  for (const name of [...BROWSERS, ...RUNTIMES]) {
+  for (const name of choosePlatforms(isBrief)) {
     const peer = await platforms.open(name)
     const id = await peer.connect(edge, name)
     await peer.join('room', name)
@@ -235,22 +269,16 @@ const suspended = withPackage(async ({ tarball, stack }) => {
 })
 
 export const runs: LongRuns = {
-  publint: linter('publint@0.3.25', 'publint', '--strict'),
+  publint: linter('publint@0.3.25', 'publint', ['--strict']),
   // The package contains only ES modules, so the profile leaves out the resolution modes of
   // CommonJS.
   types: linter(
     '@arethetypeswrong/cli@0.18.5',
     'attw',
-    '--profile',
-    'esm-only',
-    '--format',
-    'table-flipped',
-    '--no-color',
+    ['--profile', 'esm-only', '--format', 'table-flipped', '--no-color'],
+    ['--entrypoints', '.'],
   ),
-  webpack: application('webpack'),
-  next: application('next', { rendersOnServer: true }),
-  sveltekit: application('sveltekit', { rendersOnServer: true }),
-  cloudflare: application('cloudflare'),
+  bundlers,
   private: privateMessages,
   suspended,
 }

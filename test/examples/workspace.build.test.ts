@@ -13,7 +13,7 @@ import { expectAccessible } from './accessibility.ts'
 import { ExampleApp, type RunningApp } from './example-app.ts'
 
 /**
- * `npm run test:long -- examples` sends a larger file. A tenth of it must exceed the two parts of 4
+ * `FILE_MB=200` sends a larger file. A tenth of it must exceed the two parts of 4
  * MiB that a reload can lose.
  */
 const FILE_MB = Number(process.env.FILE_MB ?? 100)

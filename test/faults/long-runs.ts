@@ -140,7 +140,7 @@ export const runs: LongRuns = {
   // Three nodes and an S3 server need about as much CPU as four other jobs.
   clustered: {
     size: 1,
-    skipReason: findProgram('weed') === undefined ? MISSING_SEAWEED : undefined,
+    findObstacle: () => (findProgram('weed') === undefined ? MISSING_SEAWEED : undefined),
     run: scenarios(
       ['node-loss', 'rolling-restart', ...Object.keys(SCENARIOS).map(clustered)],
       Math.ceil(JOBS_AT_ONCE / 4),

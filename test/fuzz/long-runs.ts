@@ -43,6 +43,17 @@ const INPUT_BYTES_MAX = 20_000 // enough for the smallest envelope of a first me
  */
 const SAVED_MAX = 12
 
+const GLIBC_MIN = '2.38'
+
+function checkGlibc(): string | undefined {
+  const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } }
+  const version = header.glibcVersionRuntime
+
+  return version !== undefined && version.localeCompare(GLIBC_MIN, 'en', { numeric: true }) < 0
+    ? `Jazzer.js needs glibc ${GLIBC_MIN}, and this machine has ${version}`
+    : undefined
+}
+
 /** Installs the fuzzer if necessary, and returns the path of its command. */
 function jazzerCommand(): string {
   installFolder(JAZZER)
@@ -294,6 +305,7 @@ export const runs: LongRuns = Object.fromEntries(
     feature,
     {
       size: 60,
+      findObstacle: checkGlibc,
       run: (seconds: number, options: LongRunOptions) => fuzz(feature, seconds, options),
     },
   ]),

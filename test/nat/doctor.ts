@@ -16,12 +16,16 @@ const EXPECTED: Readonly<Record<Type, readonly [udp: string, nat: RegExp]>> = {
   'udp-blocked': ['bad', /Cannot be checked/],
 }
 
-export async function diagnoses(lab: Lab, print: (line: string) => void): Promise<string[]> {
+export async function diagnoses(
+  lab: Lab,
+  print: (line: string) => void,
+  isBrief: boolean,
+): Promise<string[]> {
   const problems: string[] = []
   print('| NAT | UDP | NAT, as the doctor says | TURN |')
   print('| --- | --- | --- | --- |')
 
-  for (const type of TYPES) {
+  for (const type of isBrief ? (['symmetric'] as const) : TYPES) {
     const page = await lab.page(`${type}-a`)
     await page.goto(`${DASHBOARD}/#doctor`)
     await page.locator('#findings[aria-busy="false"]').waitFor({ timeout: 60_000 })

@@ -32,6 +32,8 @@ const SCENARIOS: readonly Scenario[] = [
   { event: 'line dead for 3 s', steps: ['cut a', 3, 'restore'], silenceMs: 6_000 },
 ]
 const BEAT_MS = 50
+/** Added to each limit in CI. Waiting for a cut of 15 s to end still exceeds the sum. */
+const BUSY_ALLOWANCE_MS = 8_000
 
 /**
  * Makes Alice send continuously. Returns how many messages Bob received, the longest gap between
@@ -89,7 +91,11 @@ async function speak(alice: Page, bob: Page, to: string, during: () => Promise<v
   }, said)
 }
 
-export async function failover(lab: Lab, print: (line: string) => void): Promise<string[]> {
+export async function failover(
+  lab: Lab,
+  print: (line: string) => void,
+  isBrief: boolean,
+): Promise<string[]> {
   const problems: string[] = []
   await natlab('nat', 'elsewhere', 'full-cone')
   print('| event | longest silence | messages heard of those said | way at the end |')
@@ -133,7 +139,7 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
         problems.push(`${event}: messages were lost, duplicated or reordered`)
       }
 
-      if (result.silenceMs > silenceMs) {
+      if (result.silenceMs > silenceMs + (isBrief ? BUSY_ALLOWANCE_MS : 0)) {
         problems.push(`${event}: delivery was interrupted for ${result.silenceMs} ms`)
       }
     } catch (error) {

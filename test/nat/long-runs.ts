@@ -7,7 +7,7 @@ import { Lab, missing } from './lab.ts'
 import { neighbours, pairs, TYPES } from './pairs.ts'
 import { LAB_TURN, throughTurn, UNREACHABLE } from './turn.ts'
 
-type Work = (lab: Lab, print: (line: string) => void) => Promise<string[]>
+type Work = (lab: Lab, print: (line: string) => void, isBrief: boolean) => Promise<string[]>
 
 /** `nats` lists the clients and the type of NAT that each is behind. */
 export const behind = (
@@ -15,15 +15,11 @@ export const behind = (
   work: Work,
   vars: Readonly<Record<string, string>> = {},
 ): LongRun => ({
-  async run(_size, { print }) {
-    const lacking = await missing()
-    if (lacking !== undefined) {
-      return { faults: [`not run: ${lacking}`], counts: {} }
-    }
-
+  findObstacle: missing,
+  async run(_size, { print, isBrief = false }) {
     const lab = await Lab.up(nats, vars)
     try {
-      return { faults: await work(lab, print), counts: {} }
+      return { faults: await work(lab, print, isBrief), counts: {} }
     } finally {
       await lab.down()
     }

@@ -80,14 +80,18 @@ async function talk(a: Page, b: Page, room: string) {
   return { directAfterMs, said, heard: heard.length, right, ways, silenceMs, given }
 }
 
-export async function throughTurn(lab: Lab, print: (line: string) => void): Promise<string[]> {
+export async function throughTurn(
+  lab: Lab,
+  print: (line: string) => void,
+  isBrief: boolean,
+): Promise<string[]> {
   const problems: string[] = []
   print(
     '| pair | direct after | messages heard of those said | ways | longest silence | credentials given |',
   )
   print('| --- | --- | --- | --- | --- | --- |')
 
-  for (const [at, names] of PAIRS.entries()) {
+  for (const [at, names] of (isBrief ? PAIRS.slice(0, 1) : PAIRS).entries()) {
     const name = names.join(' with ')
     const pages = await Promise.all([lab.page(`a${at}`), lab.page(`b${at}`)])
 

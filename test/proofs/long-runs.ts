@@ -62,12 +62,9 @@ function verify({ source, digest, expected }: Case, path: string, proverif: stri
 }
 
 const runOf = (name: string): LongRun => ({
+  findObstacle: () => (installedVersion() === undefined ? NOT_INSTALLED : undefined),
   run(_size, { print }) {
-    const version = installedVersion()
-    if (version === undefined) {
-      return { faults: [NOT_INSTALLED], counts: {} }
-    }
-
+    const version = installedVersion()!
     const model = readModel(name)
     for (const { path, digest } of model.transcripts) {
       const current = transcriptDigest(path)

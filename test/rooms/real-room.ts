@@ -9,7 +9,7 @@ import { LINK_FRAME } from '../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
 import { connect } from '../support/clients/connect.ts'
-import type { LongRunResult } from '../support/long-run.ts'
+import type { LongRunOptions, LongRunResult } from '../support/long-run.ts'
 import {
   GOALS,
   goalChecker,
@@ -121,10 +121,12 @@ class RealRoom {
 
 export async function measureRealRoom(
   size: number,
-  print: (line: string) => void,
+  { print, isBrief }: LongRunOptions,
 ): Promise<LongRunResult> {
   const faults: string[] = []
-  const check = goalChecker(faults, print)
+
+  // The goals for costs are those of a large room.
+  const check = goalChecker(isBrief ? [] : faults, print)
   const edge = await LocalEdge.start()
   const meter = meterSockets()
   const room = new RealRoom()
@@ -137,7 +139,7 @@ export async function measureRealRoom(
       await room.join(edge.url)
     }
 
-    await sleep(SETTLE_MS)
+    await sleep(isBrief ? 0 : SETTLE_MS)
     check('filling, per member', perMemberSince(empty), GOALS.filling)
 
     const filled = { ...meter.total }
@@ -152,7 +154,7 @@ export async function measureRealRoom(
     const beforeLeave = { ...meter.total }
     const [leaver] = room.members.splice(3, 1)
     await leaver?.waypost.close()
-    await sleep(LEAVE_MS)
+    await sleep(isBrief ? 0 : LEAVE_MS)
     check('a leave, per member', perMemberSince(beforeLeave), GOALS.leave)
     await room.talk()
 
@@ -167,7 +169,10 @@ export async function measureRealRoom(
     await sleep(5_000)
     check('an edge restart, per member', perMemberSince(beforeRestart), GOALS.restart)
     await room.talk()
-    check('in the end', { missed: room.missedEvents }, { missed: 0 })
+
+    if (room.missedEvents > 0) {
+      faults.push(`members missed messages ${room.missedEvents} times`)
+    }
   } finally {
     await Promise.all(room.members.map(({ waypost }) => waypost.close()))
     meter.stop()

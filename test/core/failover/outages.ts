@@ -2,7 +2,7 @@
 // message.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { LongRunResult } from '../../support/long-run.ts'
+import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'
 import { Crowd, timesText } from './crowd.ts'
 
 const OUTAGES = [
@@ -19,16 +19,16 @@ const SETTLE_MS = 15_000
 
 export async function playOutages(
   clients: number,
-  print: (line: string) => void,
+  { print, isBrief }: LongRunOptions,
 ): Promise<LongRunResult> {
   const faults: string[] = []
-  for (const { name, signal, isTalking, goalMs } of OUTAGES) {
+  for (const { name, signal, isTalking, goalMs } of isBrief ? OUTAGES.slice(0, 1) : OUTAGES) {
     const crowd = await Crowd.start(clients)
     if (isTalking) {
       crowd.talk()
     }
 
-    await sleep(SETTLE_MS)
+    await sleep(isBrief ? 0 : SETTLE_MS)
     process.kill(crowd.first.pid, signal)
 
     const times = await crowd.timeToUse(crowd.second)
@@ -40,7 +40,7 @@ export async function playOutages(
     const result = await crowd.finish()
     print(`${name}: ${timesText(times)}. ${JSON.stringify(result.counts)}`)
 
-    if (times.lastMs > goalMs) {
+    if (!isBrief && times.lastMs > goalMs) {
       faults.push(`${name}: the last client failed over after more than ${goalMs} ms`)
     }
 

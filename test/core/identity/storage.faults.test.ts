@@ -7,7 +7,7 @@ import { openPersistentIdentity } from '../../../client/core/identity/identity-m
 import { create, directory, kill, program } from './identity-directory.ts'
 import { bytesOf } from './storage-suite.ts'
 
-/** `npm run test:long -- core --storage` runs more rounds. */
+/** `KILLS=100` runs more rounds. */
 const ROUNDS = Number(process.env.KILLS ?? 8)
 
 describe('a process that is killed while it commits', () => {

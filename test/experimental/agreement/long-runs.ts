@@ -66,7 +66,7 @@ const safety: LongRun = {
 function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?: boolean): LongRun {
   return {
     size,
-    run(decisions, { seed }) {
+    run(decisions, { seed, isBrief }) {
       const counts = attacked({
         tactics: ['split'],
         hasFaults: false,
@@ -76,7 +76,8 @@ function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?:
         seed,
       })
 
-      const isWrong = forks !== undefined && forks !== counts.forks > 0
+      // An attack succeeds only sometimes, so a few of them may cause no fork.
+      const isWrong = counts.forks > 0 ? forks === false : forks === true && !isBrief
       return {
         faults: isWrong ? [`${counts.forks} decisions have two conflicting certificates`] : [],
         counts: { ...counts },
@@ -106,7 +107,7 @@ function speed(size: number, members: number): LongRun {
  */
 const verifiers: LongRun = {
   size: 200,
-  async run(size, { seed }) {
+  async run(size, { seed, isBrief }) {
     const { simulatedProofs, verdictOn, withChangedBit } = await import('./signed-history.ts')
     const random = new Random(seed)
     const counts = { proofs: 0, changed: 0, wrong: 0 }
@@ -118,7 +119,7 @@ const verifiers: LongRun = {
     ] as const) {
       for (const { proof, id } of await simulatedProofs(members, Math.ceil(size * share), seed)) {
         const bytes =
-          counts.proofs++ === 0
+          counts.proofs++ === 0 && !isBrief
             ? [...proof.keys()].filter((at) => at % 8 === 0)
             : Array.from({ length: 10 }, () => random.below(proof.length))
 

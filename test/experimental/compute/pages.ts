@@ -1,5 +1,4 @@
-// Chromium pages that compute together. Tests run these scenarios with three pages, and long runs
-// with eight.
+// Chromium pages that compute together.
 
 import type { Page } from 'playwright-core'
 import type { Compute, Round } from '../../../client/experimental/compute/index.ts'
@@ -72,15 +71,6 @@ export async function allMet(pages: readonly Page[]): Promise<void> {
   }
 }
 
-export async function allDirect(pages: readonly Page[]): Promise<void> {
-  const isDirect = (count: number) =>
-    computing.room.peers.filter(({ via }) => via === 'direct').length >= count
-
-  for (const page of pages) {
-    await page.waitForFunction(isDirect, pages.length - 1, LONG_TIMEOUT)
-  }
-}
-
 /**
  * Trains until the group has completed `rounds` rounds. Returns the accuracy after each round, and
  * the final weights.
@@ -133,7 +123,6 @@ export async function trainTogether(browser: TestBrowser, joining: Joining, coun
     )
   }
 
-  const beganMs = performance.now()
   const training = pages.slice(0, -1).map((page, i) => train(page, i, 30))
   training.splice(1, 1)[0]?.catch(() => {})
   await hasDone(3)
@@ -145,13 +134,9 @@ export async function trainTogether(browser: TestBrowser, joining: Joining, coun
   arrived.resolve()
 
   const results = await Promise.all(training)
-  const { history } = results[0]!
   return {
-    seconds: Math.round((performance.now() - beganMs) / 100) / 10,
-    firstRoundWith99: history.find(({ accuracy }) => accuracy >= 0.99)?.number,
     lastAccuracies: results.map((result) => result.history.at(-1)!.accuracy),
     distinctModels: new Set(results.map(({ weights }) => weights)).size,
-    groupSizes: history.map(({ peers }) => peers),
     lateFromRound: results.at(-1)!.history[0]!.number,
   }
 }
@@ -199,7 +184,6 @@ export async function mapTogether(
   await allMet(pages)
   const hasDone = (part: number) =>
     owner.waitForFunction((part) => (computing.progress.at(-1) ?? 0) >= part, part, LONG_TIMEOUT)
-  const beganMs = performance.now()
   squares(owner, tasks, 50).catch(() => {})
   await hasDone(0.2)
   await browser.killPage(killed)
@@ -219,7 +203,6 @@ export async function mapTogether(
   const caught = [...before.liars, ...after.liars]
 
   return {
-    seconds: Math.round((performance.now() - beganMs) / 100) / 10,
     right: results.filter((result, number) => result === number * number).length,
     shownBeforeReload: before.shown,
     shownAfterReload: after.progress[0]!,

@@ -8,7 +8,7 @@ export const runs: LongRuns = {
   real: {
     size: 60,
     run: (minutes, { print }) =>
-      soak({ minutes, visits: Math.ceil(minutes / 2), isSimulated: false, print }),
+      soak({ minutes, visits: Math.max(1, Math.ceil(minutes / 2)), isSimulated: false, print }),
   },
   simulated: {
     size: 24,

@@ -64,7 +64,7 @@ export const runs: LongRuns = {
   /** The size is the number of ticks. */
   loss: {
     size: 1_440,
-    run(size, { seed }) {
+    run(size, { seed, isBrief }) {
       const setup = { users: 100, seed, hopsOfLayer: 6 }
       const calm = deliveries({ users: 100, seed }, size / 2)
       const churn = deliveries(setup, size, { churn: CHURN })
@@ -73,8 +73,8 @@ export const runs: LongRuns = {
       return resultOf(
         { calm, churn, 'and 10 % droppers': droppers },
         {
-          'one way in 22 s for 99 %': (calm.oneWay[1] ?? 0) <= 22,
-          'at most 0.1 % do not arrive': droppers.neverArrived <= droppers.sent / 1_000,
+          'one way in 22 s for 99 %': isBrief || (calm.oneWay[1] ?? 0) <= 22,
+          'at most 0.1 % do not arrive': isBrief || droppers.neverArrived <= droppers.sent / 1_000,
           'no acknowledged message is lost': churn.lostSilently + droppers.lostSilently === 0,
         },
       )
@@ -83,15 +83,14 @@ export const runs: LongRuns = {
   /** The size is the number of users of the hop. */
   cost: {
     size: 50,
-    async run(size) {
+    async run(size, { isBrief }) {
       const percent = await hopPercent(size)
       const goals = {
         '1 % of a core': percent.native <= 1,
         '5 % with noble': percent.noble <= 5,
       }
 
-      const { faults: speedFaults, counts } = resultOf({ 'percent of a core': percent }, goals)
-      return { faults: [], speedFaults, counts }
+      return resultOf({ 'percent of a core': percent }, isBrief ? {} : goals)
     },
   },
   /** The size is the tick in milliseconds. */

@@ -3,9 +3,9 @@
 
 import { behind } from '../../nat/long-runs.ts'
 import type { LongRuns } from '../../support/long-run.ts'
-import { besideFile, SLOW_LINE_NATS } from './bandwidth/slow-line.ts'
+import { besideFile, missingForSlowLine, SLOW_LINE_NATS } from './bandwidth/slow-line.ts'
 
 export const runs: LongRuns = {
-  game: behind(SLOW_LINE_NATS, besideFile('game')),
-  call: behind(SLOW_LINE_NATS, besideFile('call')),
+  game: { ...behind(SLOW_LINE_NATS, besideFile('game')), findObstacle: missingForSlowLine },
+  call: { ...behind(SLOW_LINE_NATS, besideFile('call')), findObstacle: missingForSlowLine },
 }

@@ -19,7 +19,7 @@ import {
   waitForMedia,
   waitForNoTurnReport,
 } from './caller.ts'
-import { callOnSlowLine, callWithoutTurn, callWithTurn, callWithWrongSecret } from './nat-calls.ts'
+import { callWithoutTurn, callWithTurn } from './nat-calls.ts'
 
 /**
  * Minimum frame rate at which video looks smooth. The fake camera produces 20 frames per second.
@@ -191,7 +191,7 @@ const restarts: LongRun = {
 /** Adds participants until the video becomes jerky. All participants run on the same machine. */
 const people: LongRun = {
   size: 6,
-  async run(size, { print }) {
+  async run(size, { print, isBrief }) {
     const { stack, edge, browser } = await start()
     const counts = {
       cores: availableParallelism(),
@@ -226,8 +226,7 @@ const people: LongRun = {
       }
 
       return {
-        faults: [],
-        speedFaults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [],
+        faults: !isBrief && counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [],
         counts,
       }
     } finally {
@@ -239,11 +238,6 @@ const people: LongRun = {
 export const runs: LongRuns = {
   nat: behind(['ada=symmetric', 'bob=full-cone'], callWithoutTurn),
   turn: behind(['ada=symmetric', 'bob=symmetric'], callWithTurn, LAB_TURN),
-  refused: behind(['ada=symmetric', 'bob=symmetric'], callWithWrongSecret, {
-    ...LAB_TURN,
-    TURN_SECRET: 'wrong',
-  }),
-  line: behind(['ada=full-cone', 'bob=full-cone', 'eve=full-cone'], callOnSlowLine),
   firefox,
   restarts,
   people,

@@ -1,17 +1,13 @@
-// Calls between Chromium instances behind emulated NATs, with network changes, TURN and a slow
-// connection.
+// Calls between Chromium instances behind emulated NATs, with network changes and TURN.
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { edge, type Lab, natlab } from '../../nat/lab.ts'
 import {
   type Caller,
   checkChatPath,
   createCaller,
   eventually,
-  measureVideo,
   waitForMedia,
   waitForNoTurnReport,
-  waitUntilBlocked,
 } from './caller.ts'
 
 type Print = (line: string) => void
@@ -54,16 +50,6 @@ export async function callWithTurn(lab: Lab, print: Print): Promise<string[]> {
   return []
 }
 
-/** The edge signs credentials with a secret that coturn does not have. */
-export async function callWithWrongSecret(lab: Lab, print: Print): Promise<string[]> {
-  const pair = await Promise.all([enter(lab, 'ada'), enter(lab, 'bob')])
-  await pair[0]('share')
-
-  await Promise.all(pair.map((caller) => waitUntilBlocked(caller, 'turn-unreachable')))
-  print('both the sender and the receiver learn that TURN does not work')
-  return []
-}
-
 export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]> {
   const pair = await callAndMove(lab, print)
   await move('bob', 'port-restricted')
@@ -83,31 +69,4 @@ export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]>
   }
 
   return []
-}
-
-const SLOW_KBITS = 150
-/** Time for the sender to estimate the bandwidth to both receivers. */
-const ADAPT_MS = 20_000
-
-/** Ada sends to Bob and Eve. Only Eve's connection is slow. */
-export async function callOnSlowLine(lab: Lab, print: Print): Promise<string[]> {
-  const [ada, bob, eve] = await Promise.all([
-    enter(lab, 'ada'),
-    enter(lab, 'bob'),
-    enter(lab, 'eve'),
-  ])
-
-  await natlab('netem', 'eve', `rate=${SLOW_KBITS}`)
-  await ada('share')
-  await Promise.all([waitForMedia(bob), waitForMedia(eve)])
-  await sleep(ADAPT_MS)
-
-  const [[fast], [slow]] = await Promise.all([measureVideo(bob), measureVideo(eve)])
-  print(`no limit: ${JSON.stringify(fast)}\n${SLOW_KBITS} kbit/s: ${JSON.stringify(slow)}`)
-  return [
-    ...((slow?.perSecond ?? 0) < 5 ? ['the video stalls on the slow connection'] : []),
-    ...((fast?.kbits ?? 0) <= SLOW_KBITS
-      ? ['the slow connection limits the bitrate of the other receiver']
-      : []),
-  ]
 }

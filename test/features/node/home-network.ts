@@ -8,7 +8,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LEASE_SECONDS } from '../../../protocol/features/node/limits.ts'
-import { edge, isInstalled, type Lab, natlab, within } from '../../nat/lab.ts'
+import { edge, type Lab, missing, natlab, within } from '../../nat/lab.ts'
+import { findProgram } from '../../support/platforms/programs.ts'
 import { startAgent } from './agent.ts'
 
 type Print = (line: string) => void
@@ -54,11 +55,12 @@ const PROTOCOLS = {
 
 const nft = (command: string) => natlab('exec', 'home-gw', 'nft', command)
 
-export async function homeNetwork(lab: Lab, print: Print): Promise<string[]> {
-  if (!isInstalled('miniupnpd')) {
-    return ['not run: this run needs miniupnpd (on Debian: apt-get install miniupnpd)']
-  }
+export const missingAtHome = () =>
+  findProgram('miniupnpd') === undefined
+    ? 'the router needs miniupnpd, which `npm run install:platforms` fetches'
+    : missing()
 
+export async function homeNetwork(lab: Lab, print: Print): Promise<string[]> {
   return [...(await mapping(print)), ...(await offline(lab, print))]
 }
 
@@ -69,7 +71,7 @@ async function mapping(print: Print): Promise<string[]> {
 
   const [command = '', ...words] = [
     ...within('home-gw'),
-    'miniupnpd',
+    findProgram('miniupnpd')!,
     '-d',
     '-f',
     'config',

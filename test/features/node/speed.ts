@@ -17,7 +17,7 @@ declare global {
   var arrived: Promise<number>
 }
 
-export const speed: LongRun['run'] = async (megabytes, { print }) => {
+export const speed: LongRun['run'] = async (megabytes, { print, isBrief }) => {
   const bytes = megabytes * 1e6
   const [edge, browser] = await Promise.all([
     LocalEdge.start({ vars: { ICE_SERVERS: '[]' } }),
@@ -48,7 +48,7 @@ export const speed: LongRun['run'] = async (megabytes, { print }) => {
     'Chromium, WebRTC': () => toPage(from, page, edge.url, bytes),
   }
 
-  const speedFaults: string[] = []
+  const faults: string[] = []
   let bareRate = 0
 
   try {
@@ -60,15 +60,15 @@ export const speed: LongRun['run'] = async (megabytes, { print }) => {
 
       print(`to ${name}: ${rate.toFixed(1)} MB/s, ${(rate / bareRate).toFixed(2)} of bare`)
 
-      if (rate < RATIO_MIN * bareRate) {
-        speedFaults.push(`to ${name}: less than ${RATIO_MIN} of bare`)
+      if (!isBrief && rate < RATIO_MIN * bareRate) {
+        faults.push(`to ${name}: less than ${RATIO_MIN} of bare`)
       }
     }
   } finally {
     await Promise.all([edge.stop(), browser.close()])
   }
 
-  return { faults: [], speedFaults, counts: {} }
+  return { faults, counts: {} }
 }
 
 async function sendBare(from: Agent, bytes: number, arrival: Promise<number>): Promise<number> {

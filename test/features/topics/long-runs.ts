@@ -127,9 +127,6 @@ export const runs: LongRuns = {
   ),
   'few-hostile': attacked(110, 1 / 11),
   'most-hostile': attacked(220, 10 / 11),
-  nats: {
-    run: async (...all) => (await import('./browser/behind-nats.ts')).behindNats.run(...all),
-  },
   speed: aMinute(true),
   'speed-tree': aMinute(false),
 }

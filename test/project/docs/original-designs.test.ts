@@ -44,7 +44,9 @@ const testsInCi = [...SUITES.standard, ...SUITES.integration]
 it('cites a test that CI runs for every system', () => {
   const citations = [
     ...testsInCi.map((file) => `(../${file})`),
-    ...LANES.nats.map((run) => `\`long ${run.replace(/ \d+$/, '')}\``),
+    ...Object.values(LANES)
+      .flat()
+      .map((run) => `\`long ${run.replace(/ \d+$/, '')}\``),
   ]
 
   expect(rows.filter((row) => !citations.some((each) => row.includes(each)))).toEqual([])

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { dist, root } from '../../../scripts/paths.ts'
 import { read } from '../../../scripts/repository/repository-files.ts'
-import { LANES, LEFT_OUT } from '../../ci-runs.ts'
+import { LANES, ONE_PROGRAM } from '../../ci-runs.ts'
 
 const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
   cwd: root,
@@ -14,14 +14,19 @@ const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
   env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache') },
 })
 
-it('CI starts every long run, unless test/ci-runs.ts gives a reason', () => {
+it('gives every long run a size in test/ci-runs.ts', () => {
   const runs = [...listed.matchAll(/^\S+ --\S+/gm)].map(([run]) => run)
-  const entries = [...Object.values(LANES), ...Object.values(LEFT_OUT)].flat()
-  const names = entries.map((entry) => entry.replace(/ \d+$/, ''))
-  const covers = (name: string, run: string) => `${run} `.startsWith(`${name} `)
+  const inCi = Object.values(LANES)
+    .flat()
+    .flatMap((entry) => {
+      const [feature, ...words] = entry.split(' ')
+      return words.filter((word) => word.startsWith('--')).map((name) => `${feature} ${name}`)
+    })
 
-  const unlisted = runs.filter((run) => !names.some((name) => covers(name, run)))
-  const unknown = names.filter((name) => !runs.some((run) => covers(name, run)))
+  const programOf = (run: string) => ONE_PROGRAM.find((name) => run.startsWith(`${name} `)) ?? run
+  const started = new Set(inCi.map(programOf))
+  const unlisted = runs.filter((run) => !started.has(programOf(run)))
+  const unknown = inCi.filter((run) => !runs.includes(run))
   expect({ unlisted, unknown }).toEqual({ unlisted: [], unknown: [] })
 })
 

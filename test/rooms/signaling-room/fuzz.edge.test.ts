@@ -1,5 +1,5 @@
 // Sends thousands of hostile frames to a room in which honest members exchange messages. The frames
-// are the same in every run, and `npm run test:long -- core --fuzz` sends many more. The room may
+// are the same in every run, and `FUZZ_TIMES=16` sends many more. The room may
 // refuse and remove hostile members, but every message from an honest member must arrive in order.
 
 import { runInDurableObject } from 'cloudflare:test'

@@ -1,5 +1,5 @@
 // Tests the signaling room in workerd, with one, two, fifty and hundreds of members.
-// `npm run test:long -- core --crowd` runs the tests with a thousand members.
+// `CROWD=1000` runs the tests with a thousand members.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'

@@ -49,7 +49,7 @@ const IDLE_MS = 35_000
 export async function pagesRun(
   compat: CompatApp,
   count: number,
-  { idles = false } = {},
+  { idles = false, restarts = true } = {},
 ): Promise<LongRunResult> {
   let log = ''
   const edge = await LocalEdge.start({ ...compat.edge, onLog: (text) => (log += text) })
@@ -77,9 +77,11 @@ export async function pagesRun(
     await browser.killPage(pages.pop() as Page)
     await rounds.play('one page killed', pages)
 
-    await edge.restart(compat.edge?.vars ?? {})
-    pages.push(await open())
-    await rounds.play('edge restarted', pages)
+    if (restarts) {
+      await edge.restart(compat.edge?.vars ?? {})
+      pages.push(await open())
+      await rounds.play('edge restarted', pages)
+    }
 
     if (!(idles && compat.sleeps)) {
       return { faults: [], counts: rounds.seconds }

@@ -23,7 +23,7 @@ export async function attack(
 
 export function compatRuns(wire: CompatWire, app: CompatApp): LongRuns {
   return {
-    pages: { size: 8, run: (count) => pagesRun(app, count, { idles: true }) },
+    pages: { size: 8, run: (count, { isBrief }) => pagesRun(app, count, { idles: !isBrief }) },
     'hostile-frames': {
       size: 20_000,
       run: (frames, { seed }) => attack(wire, (edge) => hostileFrames(wire, edge, frames, seed)),

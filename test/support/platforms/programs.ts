@@ -17,7 +17,7 @@ export type PlatformName = BrowserName | RuntimeName
 /** The npm project that pins Bun and Deno. */
 export const RUNTIMES_FOLDER = join(import.meta.dirname, 'runtimes')
 
-/** Where `npm run install:platforms` unpacks Debian's Caddy and coturn. */
+/** Where `npm run install:platforms` unpacks Debian's Caddy, coturn and miniupnpd. */
 export const SERVERS_FOLDER = join(RUNTIMES_FOLDER, 'node_modules', '.debian')
 
 /** The programs that the NAT emulator runs, and the Debian packages that contain them. */
@@ -40,6 +40,7 @@ export function findProgram(...commands: string[]): string | undefined {
   const folders = [
     join(RUNTIMES_FOLDER, 'node_modules', '.bin'),
     join(SERVERS_FOLDER, 'usr', 'bin'),
+    join(SERVERS_FOLDER, 'usr', 'sbin'),
     ...(process.env.PATH ?? '').split(delimiter),
   ]
 

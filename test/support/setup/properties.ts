@@ -1,6 +1,6 @@
 // Gives property tests a fixed seed and a fixed number of cases, so that a run is repeatable. A
 // slow property is never cut short: it fails when the test times out.
-// `npm run test:long -- core --properties` repeats them all with new seeds.
+// The nightly workflow sets a new `PROPERTY_SEED` each time.
 
 import fc from 'fast-check'
 import { cases } from '../cases.ts'

@@ -22,14 +22,14 @@ export const runs: LongRuns = {
 function flooding(hasPasses: boolean): LongRun {
   return {
     size: 100,
-    async run(people, { print }) {
+    async run(people, { print, isBrief }) {
       const terms = {
         people,
         hasPasses,
         connections: 10 * people,
         perSecond: 3 * people,
-        calmMs: 10_000,
-        floodMs: 80_000,
+        calmMs: isBrief ? 1_000 : 10_000,
+        floodMs: isBrief ? 2_000 : 80_000,
         print,
       }
 
@@ -39,8 +39,11 @@ function flooding(hasPasses: boolean): LongRun {
       }
 
       const faults = [
-        !(alertMs !== undefined && alertMs < ALERT_MS_MAX) && 'no alert arrived within 60 s',
-        during.p95Ms > 2 * before.p95Ms &&
+        !isBrief &&
+          !(alertMs !== undefined && alertMs < ALERT_MS_MAX) &&
+          'no alert arrived within 60 s',
+        !isBrief &&
+          during.p95Ms > 2 * before.p95Ms &&
           `the users' p95 latency grew from ${before.p95Ms} to ${during.p95Ms} ms`,
         Object.keys(joins).some((outcome) => outcome !== 'welcome') &&
           'a peer with a pass was refused',

@@ -11,9 +11,11 @@ export const runs: LongRuns = {
   ...compatRuns(wire, trystero),
   webtorrent: {
     size: 8,
-    run(count) {
+    run(count, { isBrief }) {
       installFolder(WEBTORRENT_FOLDER)
-      return pagesRun(webtorrent, count)
+
+      // After a restart, WebTorrent takes up to five minutes to reconnect.
+      return pagesRun(webtorrent, count, { restarts: !isBrief })
     },
   },
 }

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import type { ConnectionSettings } from '../../../../client/features/connections/index.ts'
-import { edge, type Lab, natlab } from '../../../nat/lab.ts'
+import { edge, type Lab, missing, natlab, tryInNamespace } from '../../../nat/lab.ts'
 import {
   enter,
   measureCall,
@@ -40,10 +40,12 @@ interface Case {
   readonly settings?: Partial<ConnectionSettings>
 }
 
+const UPLOAD: Case = { title: 'Ada sends to Bob', file: ['ada', 'bob'] }
+
 /** In every case, Ada is in a game or a call with Eve. */
 const CASES: readonly Case[] = [
   { title: 'no file' },
-  { title: 'Ada sends to Bob', file: ['ada', 'bob'] },
+  UPLOAD,
   { title: 'Ada sends to Eve', file: ['ada', 'eve'] },
   { title: 'Bob sends to Ada', file: ['bob', 'ada'] },
   {
@@ -55,7 +57,12 @@ const CASES: readonly Case[] = [
 
 export const SLOW_LINE_NATS = ['ada=full-cone', 'bob=full-cone', 'eve=full-cone']
 
-export async function shapeAdasLine(): Promise<void> {
+export async function missingForSlowLine(): Promise<string | undefined> {
+  const refusal = tryInNamespace(`tc qdisc add dev lo ${SHAPE.join(' ')}`)
+  return (await missing()) ?? (refusal && `the kernel cannot limit a link's rate: ${refusal}`)
+}
+
+async function shapeAdasLine(): Promise<void> {
   const [, device = ''] = (await natlab('status')).match(/^nat +ada .*\((w\d+)\)/m) ?? []
   await natlab('exec', 'ada', 'tc', 'qdisc', 'add', 'dev', 'eth0', ...SHAPE)
   await natlab('exec', 'inet', 'tc', 'qdisc', 'add', 'dev', device, ...SHAPE)
@@ -106,13 +113,19 @@ async function run(
 }
 
 export const besideFile =
-  (live: 'game' | 'call') => async (lab: Lab, print: (line: string) => void) => {
+  (live: 'game' | 'call') => async (lab: Lab, print: (line: string) => void, isBrief: boolean) => {
     const [ada, bob, eve] = await Promise.all([lab.page('ada'), lab.page('bob'), lab.page('eve')])
     for (const page of [ada, eve]) {
       await page.context().grantPermissions(['camera', 'microphone'])
     }
 
     await shapeAdasLine()
+
+    if (isBrief) {
+      print(JSON.stringify(await run({ ada, bob, eve }, live, UPLOAD)))
+      return []
+    }
+
     const faults: string[] = []
     let aloneMs = 0
 

@@ -16,10 +16,11 @@ import { downloadByUrl } from '../reader/main.ts'
 import { BURST_MS, loadTrace, type } from './editing-trace.ts'
 
 const OPENINGS = 11
+const BRIEF_BURSTS = 100
 
 /** An admin types the trace, while the second member never opens the document. */
 export const trace: LongRun = {
-  async run(_, { seed, print }) {
+  async run(_, { seed, print, isBrief }) {
     const team = await startTeam()
     const bob = await team.device('bob').open()
     await team.advance(BURST_MS)
@@ -32,7 +33,7 @@ export const trace: LongRun = {
 
     const [, object] = [...team.edge.objects].find(([key]) => key.endsWith(notes.id)) ?? []
 
-    const bursts = loadTrace(seed)
+    const bursts = loadTrace(seed).slice(0, isBrief ? BRIEF_BURSTS : undefined)
     const counts = { entries: bursts.length, stateBytes: 0, peakBytes: 0, peakShareOfGoal: 0 }
 
     for (const [index, burst] of bursts.entries()) {
@@ -92,7 +93,7 @@ const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.len
  * They do so at the worst moment, which is just before the next checkpoint.
  */
 export const opening: LongRun = {
-  async run(_, { seed }) {
+  async run(_, { seed, isBrief }) {
     await using stack = new AsyncDisposableStack()
     const edge = stack.adopt(await LocalEdge.start(), (each) => each.stop())
     const folder = stack.use(mkdtempDisposableSync(join(tmpdir(), 'waypost-opening-')))
@@ -119,7 +120,7 @@ export const opening: LongRun = {
     const openingMs: number[] = []
     await notes.close()
 
-    for (let device = 0; device < OPENINGS; device++) {
+    for (let device = 0; device < (isBrief ? 1 : OPENINGS); device++) {
       const admin = await openPrivateDocument(writer, 'post').ready
       const url = await admin.members.invite('write')
       await admin.close()
@@ -144,8 +145,8 @@ export const opening: LongRun = {
 
     const ratio = median(openingMs) / median(plainMs)
     return {
-      faults: [],
-      speedFaults: ratio <= 4 ? [] : ['opening took more than four times as long as in plain Yjs'],
+      faults:
+        isBrief || ratio <= 4 ? [] : ['opening took more than four times as long as in plain Yjs'],
       counts: {
         stateBytes: state.length,
         tailEntries: stored.log.length,

@@ -11,7 +11,6 @@ declare global {
     readonly received: {
       readonly text: string
       readonly via: TopicMessageInfo['via']
-      readonly lateMs: number
     }[]
     /** The outcome of each `send` so far: 'sent', or the code of its error. */
     readonly outcomes: string[]
@@ -39,9 +38,7 @@ export function subscribeIn(
         neighbours: () => report().connections?.overlays[0]?.neighbours ?? 0,
       }
 
-      topic.on('message', (text, { via, sentAt }) =>
-        subscriber.received.push({ text, via, lateMs: Date.now() - sentAt.getTime() }),
-      )
+      topic.on('message', (text, { via }) => subscriber.received.push({ text, via }))
     },
     [edge, name, options] as const,
   )
@@ -103,6 +100,5 @@ export async function converse(
     missed: each * pages.length - distinct,
     doubled: all.length - distinct,
     direct: all.filter(({ via }) => via === 'direct').length,
-    latestMs: Math.max(...all.map(({ lateMs }) => lateMs)),
   }
 }
