@@ -25,7 +25,6 @@ import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicSubscribers } from './subscribers.ts'
 import { topicFanOut } from './topics.ts'
-import { bursts, urgentMessage } from './traffic.ts'
 import { training } from './training.ts'
 import { slowUplink } from './uplink.ts'
 
@@ -49,8 +48,6 @@ const ALL: readonly Benchmark[] = [
   distantFile,
   lossyFile,
   distantChat,
-  urgentMessage,
-  ...bursts,
   attachment,
   dhtVisit,
   dhtEdge,

@@ -5,16 +5,10 @@ import { iceServers, query } from './chat.ts'
 
 const options = { host: location.hostname, port: Number(location.port), config: { iceServers } }
 
-/** `respond` returns undefined for a message that needs no answer. */
-export async function hostWithPeerJs(room: string, respond: (message: unknown) => unknown) {
+export async function hostWithPeerJs(room: string, answer: (message: unknown) => unknown) {
   const peer = new Peer(room, options)
   peer.on('connection', (connection) => {
-    connection.on('data', (message) => {
-      const answer = respond(message)
-      if (answer !== undefined) {
-        void connection.send(answer)
-      }
-    })
+    connection.on('data', (message) => connection.send(answer(message)))
   })
 
   await new Promise((resolve) => peer.on('open', resolve))
