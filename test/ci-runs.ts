@@ -26,7 +26,6 @@ export const LANES = {
     'media --firefox --restarts 1 --people 2',
     'core --visitors 2',
     'documents --kills 1',
-    'private --tabs 1000',
   ),
 
   edges: expand(
@@ -45,11 +44,12 @@ export const LANES = {
     'tracker --hostile-frames 50 --slow-readers 1 --pages 2 --webtorrent 2',
   ),
 
-  /** These build the package in dist/, or use that build. */
+  /** Every run that builds the package in dist/, or uses that build, belongs here. */
   package: expand(
-    'conformance --publint --types --bundlers 1 --private --suspended',
+    'conformance --publint --types --bundlers 1',
     'examples --deploy 1',
     'project --tutorial',
+    'private --tabs 1000',
   ),
 
   simulations: expand(

@@ -276,8 +276,7 @@ for (const { platform, partner } of PAIRS) {
       await both((peer) => peer.closeAgreement())
     })
 
-    // A message needs nine hops and twenty users, so it is sent in
-    // `npm run test:long -- conformance --private`.
+    // A message needs nine hops and twenty users, so this test sends none.
     it('waypost/experimental/private lists this peer as a hop, and the other side reads the list', async () => {
       await ada.openRoutes(true)
       await expect

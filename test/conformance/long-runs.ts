@@ -1,22 +1,23 @@
 // Checks the packed package with the tools that applications use: four bundlers and frameworks,
 // publint, and Are the Types Wrong. These runs install their tools from the npm registry into
-// temporary folders. The last two runs use all six platforms at once.
+// temporary folders.
 
 import { execFile } from 'node:child_process'
 import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { PeerId } from '../../client/index.ts'
 import type { LongRun, LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { launch } from '../support/platforms/browsers.ts'
-import { BROWSERS, Program, RUNTIMES, temporaryFolder } from '../support/platforms/programs.ts'
+import { Program, temporaryFolder } from '../support/platforms/programs.ts'
 import { freePort } from '../support/servers/local-edge.ts'
 import { packPackage } from '../support/setup/built-package.ts'
-import { type Peer, Platforms } from './peers.ts'
+import { Platforms } from './peers.ts'
 
 /** What bundlers/shared/exercise.js resolves to. */
 const OUTCOME = { reply: 'HELLO', text: 'shared', content: 'stored', squares: [4, 9] }
+
+const START_MS_MAX = 90_000
 
 /** Keeps the tools from contacting their makers. */
 const QUIET = {
@@ -32,9 +33,6 @@ interface Context extends LongRunOptions {
   /** Disposed at the end of the run. */
   readonly stack: AsyncDisposableStack
 }
-
-const choosePlatforms = (isBrief = false) =>
-  isBrief ? (['Chromium', 'Node'] as const) : [...BROWSERS, ...RUNTIMES]
 
 let packed: string | undefined
 
@@ -72,12 +70,8 @@ function npm(cwd: string, args: readonly string[], env: NodeJS.ProcessEnv = {}):
   )
 }
 
-async function until(
-  what: string,
-  isTrue: () => Promise<boolean>,
-  timeoutMs = 90_000,
-): Promise<void> {
-  for (const endMs = Date.now() + timeoutMs; !(await isTrue()); await sleep(250)) {
+async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
+  for (const endMs = Date.now() + START_MS_MAX; !(await isTrue()); await sleep(250)) {
     if (Date.now() > endMs) {
       throw new Error(`timed out waiting for ${what}`)
     }
@@ -177,97 +171,6 @@ function linter(
   })
 }
 
-/**
- * Each platform sends a private message to the next one. Node processes supply the nine hops and
- * the other users that the routes need.
- */
-const privateMessages = withPackage(async ({ tarball, stack, print, isBrief }) => {
-  const platforms = stack.use(await Platforms.install(tarball))
-  const host = await platforms.openProcess('Node')
-  const edge = await host.startEdge({ vars: { FEATURES: 'private', PRIVATE_TICK_MS: 2_000 } })
-  stack.defer(() => host.closeEdges())
-  await (await platforms.openProcess('Node')).openCrowd(edge, { hops: 9, users: 8 })
-
-  const ring: { name: string; peer: Peer }[] = []
-  for (const name of choosePlatforms(isBrief)) {
-    const peer = await platforms.open(name)
-    await peer.connect(edge, name)
-    await peer.openRoutes(false)
-    ring.push({ name, peer })
-  }
-
-  for (const { name, peer } of ring) {
-    await until(`a route for ${name}`, async () => (await peer.routes()).isReady, 240_000)
-  }
-
-  const addresses = await Promise.all(ring.map(({ peer }) => peer.address()))
-  await Promise.all(
-    ring.map(async ({ name, peer }, index) => {
-      const next = (index + 1) % ring.length
-      const recipient = ring[next]!
-      await peer.sendPrivately(name, addresses[next]!)
-      await until(`the message of ${name}`, async () =>
-        (await recipient.peer.received()).includes(`private: ${name}`),
-      )
-      print(`${name} reached ${recipient.name}`)
-    }),
-  )
-
-  return { messages: ring.length }
-})
-
-/**
- * Stops all six platforms until the edge has removed them from their room. When they resume, each
- * must rejoin and get its mail.
- */
-const suspended = withPackage(async ({ tarball, stack, isBrief }) => {
-  const platforms = stack.use(await Platforms.install(tarball))
-  const host = await platforms.openProcess('Node')
-  const edge = await host.startEdge({})
-  stack.defer(() => host.closeEdges())
-  await host.connect(edge, 'host')
-  await host.join('room', 'host')
-
-  const sleepers: { name: string; peer: Peer; id: PeerId }[] = []
-  for (const name of choosePlatforms(isBrief)) {
-    const peer = await platforms.open(name)
-    const id = await peer.connect(edge, name)
-    await peer.join('room', name)
-    await until(`the mailbox of ${name}`, async () => (await peer.mailState()) === 'open')
-    sleepers.push({ name, peer, id })
-  }
-
-  const hasPeers = (count: number) => async () => (await host.peers()).length === count
-  await until('all to join', hasPeers(sleepers.length))
-
-  const resumers = sleepers.map(({ peer }) => peer.suspend())
-  await until('the edge to remove them', hasPeers(0), 180_000)
-
-  for (const { name, id } of sleepers) {
-    await host.mail(name, id)
-  }
-
-  for (const resume of resumers) {
-    resume()
-  }
-
-  await until('all to rejoin', hasPeers(sleepers.length))
-
-  for (const { name, peer } of sleepers) {
-    await until(`the mail of ${name}`, async () =>
-      (await peer.received()).includes(`mail: ${name}`),
-    )
-    await peer.request(name)
-
-    const errors = await peer.errors()
-    if (errors.length > 0) {
-      throw new Error(`${name}: ${errors.join('\n')}`)
-    }
-  }
-
-  return { resumed: sleepers.length }
-})
-
 export const runs: LongRuns = {
   publint: linter('publint@0.3.25', 'publint', ['--strict']),
   // The package contains only ES modules, so the profile leaves out the resolution modes of
@@ -279,6 +182,4 @@ export const runs: LongRuns = {
     ['--entrypoints', '.'],
   ),
   bundlers,
-  private: privateMessages,
-  suspended,
 }

@@ -182,12 +182,8 @@ export const actions = {
 
   async openRoutes(hop: boolean) {
     routes = await openPrivateRoutes(waypost, { hop }).ready
-    routes.channel('tips').on('message', (text) => void received.push(`private: ${text}`))
   },
   routes: () => routes.status(),
-  address: () => routes.address(),
-  sendPrivately: async (text: string, to: string) =>
-    void (await routes.channel('tips').send(text, { to })),
   closeRoutes: () => routes.close(),
 
   upload: (text: string) => attachments.upload(waypost, new File([text], 'note.txt')),

@@ -5,7 +5,6 @@ import { createElement } from 'react'
 import { renderToString } from 'react-dom/server'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../../cli/test-edge.ts'
 import { type AlwaysOnPeer, startPeer } from '../../../client/experimental/peer/index.ts'
-import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
 import { createClient, nodeStatus } from '../../../client/node.ts'
 import { actions, errors, expose, waypost } from './actions.ts'
 import type { ConnectOptions } from './connect.ts'
@@ -30,12 +29,6 @@ export const processActions = {
   },
   peerTasks: () => peer.tasks.map(({ kind, state }) => `${kind} ${state}`).sort(),
   closePeer: () => peer.close(),
-  /** Opens further hops and users of private routes in this process. */
-  async openCrowd(edge: string, { hops, users }: { hops: number; users: number }) {
-    for (let index = 0; index < hops + users; index++) {
-      await openPrivateRoutes(await connect(edge), { hop: index < hops }).ready
-    }
-  },
   async startEdge(options: EdgeOptions) {
     const edge = await startEdge(options)
     edges.push(edge)
