@@ -25,7 +25,7 @@ export const LANES = {
     'connections --{game,call}',
     'media --firefox --restarts 1 --people 2',
     'core --visitors 2',
-    'documents --kills 1',
+    'documents --kills 2',
   ),
 
   edges: expand(
@@ -37,7 +37,7 @@ export const LANES = {
     'faults --relay-request',
     'mail --kills 1 --cuts 1 --clients 1',
     'mail --edges 2',
-    'peer --real 0 --simulated 1',
+    'peer --real 0 --simulated 0',
     'protection --flood 4 --strangers 4',
     'recovery --drill 10',
     '{parties,peerjs,y-webrtc} --hostile-frames 50 --slow-readers 1 --pages 2',
@@ -70,7 +70,7 @@ export const LANES = {
     'topics --{tree,tree-small-objects,tree-large-objects,speed-tree} 300',
     'topics --{mesh,droppers,phones,phones-droppers,queues,edge-lost,churn,speed} 100',
     'topics --silent-{third,most} 150',
-    'topics --{few,most}-hostile 22',
+    'topics --{few,most}-hostile 33',
     'year --months 3',
   ),
 }

@@ -71,6 +71,15 @@ export async function allMet(pages: readonly Page[]): Promise<void> {
   }
 }
 
+export async function allDirect(pages: readonly Page[]): Promise<void> {
+  const isDirect = (count: number) =>
+    computing.room.peers.filter(({ via }) => via === 'direct').length >= count
+
+  for (const page of pages) {
+    await page.waitForFunction(isDirect, pages.length - 1, LONG_TIMEOUT)
+  }
+}
+
 /**
  * Trains until the group has completed `rounds` rounds. Returns the accuracy after each round, and
  * the final weights.

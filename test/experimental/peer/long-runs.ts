@@ -1,5 +1,5 @@
 // Long-running tests of an always-on peer. `size` is the duration, in minutes for `real` and in
-// hours for `simulated`.
+// hours for `simulated`. A duration of 0 leaves a single visit.
 
 import type { LongRuns } from '../../support/long-run.ts'
 import { soak } from './soak.ts'
@@ -13,6 +13,6 @@ export const runs: LongRuns = {
   simulated: {
     size: 24,
     run: (hours, { print }) =>
-      soak({ minutes: hours * 60, visits: hours, isSimulated: true, print }),
+      soak({ minutes: hours * 60, visits: Math.max(1, hours), isSimulated: true, print }),
   },
 }

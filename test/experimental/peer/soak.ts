@@ -60,7 +60,7 @@ export async function soak({
   await using peer = new PeerProcess(args, isSimulated ? { CLOCK_JUMPS: 'yes' } : {})
   const id = await peer.prints(/ id (\w+)/)
 
-  for (const kind of ['topic', 'document', 'content']) {
+  for (const kind of ['topic', 'document', 'content', 'room downloads']) {
     await peer.prints(new RegExp(`${kind} .*: active`))
   }
 
