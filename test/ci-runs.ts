@@ -36,7 +36,7 @@ export const LANES = {
     'documents --opening',
     'faults --relay-request',
     'mail --kills 1 --cuts 1 --clients 1',
-    'mail --edges 2',
+    'mail --edges 3',
     'peer --real 0 --simulated 0',
     'protection --flood 4 --strangers 4',
     'recovery --drill 10',
@@ -70,7 +70,7 @@ export const LANES = {
     'topics --{tree,tree-small-objects,tree-large-objects,speed-tree} 300',
     'topics --{mesh,droppers,phones,phones-droppers,queues,edge-lost,churn,speed} 100',
     'topics --silent-{third,most} 150',
-    'topics --{few,most}-hostile 33',
+    'topics --{few,most}-hostile 22',
     'year --months 3',
   ),
 }

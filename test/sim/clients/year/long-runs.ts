@@ -7,7 +7,7 @@ export const runs: LongRuns = {
     size: 12,
     async run(months, options) {
       const { playYear } = await import('./year.ts')
-      return playYear({ people: options.isBrief ? 3 : 20, months, ...options })
+      return playYear({ people: options.isBrief ? 5 : 20, months, ...options })
     },
   },
 }

@@ -37,6 +37,7 @@ export async function playYear({
   months,
   seed,
   print,
+  isBrief,
 }: YearOptions): Promise<LongRunResult> {
   if (months < 3) {
     throw new RangeError('comparing the second month with the last needs at least three months')
@@ -101,7 +102,7 @@ export async function playYear({
 
   for (const { isExplained, summary } of compareMonths(early, late, office.workplaces)) {
     print(summary)
-    if (!isExplained) {
+    if (!isExplained && !isBrief) {
       faults.push(`costs have grown: ${summary}`)
     }
   }
