@@ -2,13 +2,14 @@
 // Debian's builds of Firefox and WebKitGTK, and the pinned releases of Bun and Deno. It fails if
 // any of them is still missing afterwards, so that CI cannot skip one unnoticed.
 //
-// If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks
-// those two, because installing them would start a web server and a TURN relay on this machine, now
-// and after every boot.
+// If it can, it also installs the NAT emulator's tools, and fetches Debian's Caddy, coturn and
+// miniupnpd. It only unpacks those three, because installing them would start servers on this
+// machine, now and after every boot.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync } from 'node:fs'
 import {
+  EMULATOR_PACKAGES,
   findProgram,
   missingPlatforms,
   type PlatformName,
@@ -21,8 +22,13 @@ const DEBIAN_PACKAGES: Partial<Record<PlatformName, readonly string[]>> = {
   WebKit: ['webkit2gtk-driver', 'xvfb'],
 }
 
-/** The package of each program that the self-hosting tests need. */
-const SERVER_PACKAGES = { caddy: 'caddy', turnserver: 'coturn', curl: 'curl' }
+/** The package of each program that is only unpacked. */
+const SERVER_PACKAGES = {
+  caddy: 'caddy',
+  turnserver: 'coturn',
+  miniupnpd: 'miniupnpd-nftables',
+  curl: 'curl',
+}
 
 /**
  * Returns the command's output, or undefined if it failed. Its errors are printed, and what is
@@ -45,9 +51,15 @@ function run(command: string, ...args: string[]): string | undefined {
 const missingServers = () =>
   Object.entries(SERVER_PACKAGES).flatMap(([program, name]) => (findProgram(program) ? [] : [name]))
 
+const missingEmulatorTools = () =>
+  Object.entries(EMULATOR_PACKAGES)
+    .filter(([program]) => !(program in SERVER_PACKAGES) && findProgram(program) === undefined)
+    .flatMap(([, names]) => names.split(' '))
+
 // This comes first, because it empties the folder that the servers are unpacked in.
 run('npm', 'ci', '--prefix', RUNTIMES_FOLDER, '--no-audit')
-const packages = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
+const browsers = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
+const packages = [...browsers, ...missingEmulatorTools()]
 const servers = missingServers()
 if (
   packages.length + servers.length > 0 &&
@@ -75,7 +87,7 @@ if (
 }
 if (missingServers().length > 0) {
   console.warn(
-    `The tests of self-hosting behind a proxy will be skipped. They need: ${missingServers().join(', ')}.`,
+    `Some tests of self-hosting and NATs will be skipped. They need: ${missingServers().join(', ')}.`,
   )
 }
 

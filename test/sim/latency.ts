@@ -15,8 +15,6 @@ export interface Position {
   readonly x: number
   readonly y: number
   readonly accessMs: number
-  /** Set for a PlanetLab host: its index, and its measured round trips to all hosts. */
-  readonly measured?: { readonly host: number; readonly roundTripsMs: readonly number[] }
 }
 
 /**
@@ -49,19 +47,6 @@ export function seededLatency(random: Random): Latency {
   return (from, to) => oneWayMs(locate(from), locate(to))
 }
 
-/**
- * Returns a function that gives each host's region. For the same `random`, it matches the positions
- * that `seededLatency` uses.
- */
-export function seededRegion(random: Random): (name: string) => Region {
-  return (name) => pickRegion(random.fork(name)).region
-}
-
-/** Returns the fraction of all hosts that are in the region. */
-export function peopleIn(region: Region): number {
-  return (REGIONS.find((known) => known.region === region)?.weight ?? 0) / 100
-}
-
 function pickRegion(random: Random): (typeof REGIONS)[number] {
   let remaining = random.below(100)
   const region = REGIONS.find(({ weight }) => {
@@ -79,10 +64,6 @@ export function centreOf(name: Region): Position {
 }
 
 export function oneWayMs(a: Position, b: Position): number {
-  if (a.measured && b.measured) {
-    return Math.max(1, a.measured.roundTripsMs[b.measured.host] as number) / 2
-  }
-
   return (Math.hypot(a.x - b.x, a.y - b.y) + a.accessMs + b.accessMs) / 2
 }
 
@@ -104,7 +85,7 @@ const MEASUREMENTS_FILE = process.env.WAYPOST_PLANETLAB ?? ''
  * exist. The file holds either the published square matrix, of which we take the smaller direction,
  * or only its lower triangle.
  */
-export function measuredRoundTrips(): number[][] | undefined {
+function measuredRoundTrips(): number[][] | undefined {
   if (!existsSync(MEASUREMENTS_FILE)) {
     return undefined
   }

@@ -17,7 +17,7 @@ declare global {
   var arrived: Promise<number>
 }
 
-export const speed: LongRun['run'] = async (megabytes, { print }) => {
+export const speed: LongRun['run'] = async (megabytes, { print, isBrief }) => {
   const bytes = megabytes * 1e6
   const [edge, browser] = await Promise.all([
     LocalEdge.start({ vars: { ICE_SERVERS: '[]' } }),
@@ -60,7 +60,7 @@ export const speed: LongRun['run'] = async (megabytes, { print }) => {
 
       print(`to ${name}: ${rate.toFixed(1)} MB/s, ${(rate / bareRate).toFixed(2)} of bare`)
 
-      if (rate < RATIO_MIN * bareRate) {
+      if (!isBrief && rate < RATIO_MIN * bareRate) {
         faults.push(`to ${name}: less than ${RATIO_MIN} of bare`)
       }
     }
