@@ -40,7 +40,6 @@ const LONGER = [
   'documents/{identity-replacement,interruptions,life-cycle,room-document,schedules,typists}.sim',
   'load-balancing/strategies.sim',
   'mail/{forgeries,implementations,secrecy,bursts.sim,refused-puts.sim}',
-  'mail-history/*.sim',
   'monitoring/visits.sim',
   'private/{attacks,routes}.sim',
   'project/{endless-joins.sim,ledger-outage.sim,removed-device.sim,cli,vars,worker-bundle}',

@@ -6,7 +6,7 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { KnownMember, Roster } from '../../protocol/rooms/client/roster.ts'
-import type { Contact, MailOptions, Receipt, To, Via } from './api.ts'
+import type { Contact, MailOptions, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
 import type { SignOutHooks } from './identity/open-identity.ts'
@@ -26,8 +26,6 @@ export interface ClientFeatures {
   readonly extensions: Extensions
   readonly status: FeatureStatus
 
-  /** Tells the features what the application sends with `waypost.channel()`. */
-  readonly onSend: SendListener
   readonly peers: {
     /** Passes a message to its feature. Returns false if the feature counts as absent. */
     receive(from: Endpoint, message: Uint8Array): boolean
@@ -61,14 +59,6 @@ export interface ClientFeatures {
   /** Resolves when all features have saved their state. */
   close(): Promise<void>
 }
-
-/** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
-export type SendListener = (
-  channel: string,
-  message: unknown,
-  to: To | undefined,
-  sending: Promise<Receipt> & { readonly id: string },
-) => void
 
 /** Watches a client's links for its reports to the edge. host/report-source.ts implements it. */
 export interface Monitor<Room> {

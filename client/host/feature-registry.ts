@@ -17,7 +17,7 @@ import type { FeatureStatus } from '../core/base/status-report.ts'
 import { rejectAndCount } from '../core/channels/messages.ts'
 import type { ClientParts } from '../core/client-parts.ts'
 import { EdgeClock } from '../core/edge/edge-clock.ts'
-import type { ClientFeatures, Extensions, ListingRoom, SendListener } from '../core/extensions.ts'
+import type { ClientFeatures, Extensions, ListingRoom } from '../core/extensions.ts'
 import { featureSecret } from '../core/identity/feature-secret.ts'
 import type { Identity } from '../core/identity/identity.ts'
 import { memoryStorage } from '../core/identity/memory-storage.ts'
@@ -60,14 +60,6 @@ export function extendCore(host: FeatureHost, extensions: Extensions): void {
 /** Returns what the client's features have passed to `extendCore` so far. */
 export function getExtensions(host: FeatureHost): Readonly<Extensions> {
   return getRegistry(getClient(host.waypost)).extensions
-}
-
-/**
- * Calls the listener whenever the application sends on one of the client's own channels. Returns a
- * function that removes it.
- */
-export function watchSends(host: FeatureHost, listener: SendListener): () => void {
-  return getRegistry(getClient(host.waypost)).watchSends(listener)
 }
 
 /** Returns the client's registry. The first call creates it, and sets `client.features`. */
@@ -115,7 +107,6 @@ class FeatureRegistry implements ClientFeatures {
   // The callbacks that features have registered.
   readonly #linkListeners: ((endpoint: Endpoint) => void)[] = []
   readonly #memberListeners: (() => void)[] = []
-  readonly #sendListeners = new Set<SendListener>()
   readonly #statusReaders = new Map<string, () => unknown>()
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
 
@@ -220,11 +211,6 @@ class FeatureRegistry implements ClientFeatures {
     this.#memberListeners.push(listener)
   }
 
-  watchSends(listener: SendListener): () => void {
-    this.#sendListeners.add(listener)
-    return () => this.#sendListeners.delete(listener)
-  }
-
   // ---- calls from the client --------------------------------------------------------------------
 
   get status(): FeatureStatus {
@@ -237,13 +223,6 @@ class FeatureRegistry implements ClientFeatures {
     }
 
     return status
-  }
-
-  /** Called when the application sends a message. */
-  readonly onSend: SendListener = (...call) => {
-    for (const listener of this.#sendListeners) {
-      listener(...call)
-    }
   }
 
   pathChanged(link: PeerLink): void {

@@ -39,7 +39,7 @@ export type {
 
 // A feature's host, and the client before it has one.
 export type { EdgeAccess, FeatureHost } from './feature-host.ts'
-export { extendCore, getExtensions, getFeatureHost, watchSends } from './feature-registry.ts'
+export { extendCore, getExtensions, getFeatureHost } from './feature-registry.ts'
 export type { FeatureStatus } from '../core/base/status-report.ts'
 export {
   Client,
@@ -118,7 +118,6 @@ export {
   DETACHED_FILE_MARK,
   DEVICE_REMOVED_KEY,
   documentIdInKey,
-  MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
   type Processes,
   QUEUED_FILES_FOLDER,
@@ -145,14 +144,13 @@ export { solve, solveChallenge } from '../core/edge/proof-of-work.ts'
 
 // The extension points, through which the core calls features.
 export { type RouterPort, createRouterPort } from './router-port.ts'
-export {
-  type LinkedMessage,
-  type MessageRouter,
-  type RoutedMessage,
-  type SpanOutcome,
-  type SpanStart,
-  type Tracer,
-  mailRequiredError,
+export type {
+  LinkedMessage,
+  MessageRouter,
+  RoutedMessage,
+  SpanOutcome,
+  SpanStart,
+  Tracer,
 } from '../core/extensions.ts'
 
 // The client's user, identity and algorithms.
@@ -165,7 +163,7 @@ export { getSuiteOptions } from '../core/identity/suite-options.ts'
 // Carrying the application's messages over another transport.
 export { Channels } from '../core/channels/channels.ts'
 export { NO_ROOM, runSchema, type SchemaResult } from '../core/channels/messages.ts'
-export { distinctRecipients, sendToEach } from '../core/channels/recipients.ts'
+export { distinctRecipients } from '../core/channels/recipients.ts'
 export { compress, decompress } from '../core/base/deflate.ts'
 export { sendAbortedError, type StreamShaper } from '../core/link/send-options.ts'
 export type { Handling } from '../core/link/handling.ts'

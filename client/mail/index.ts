@@ -4,7 +4,6 @@ import { enableFeature, loadCode, type Waypost, whenReady } from '../host/index.
 import type { MailStatus } from './mail.ts'
 import { open, preload } from './router.ts'
 
-export { findRouter } from './router.ts'
 export type { MailStatus }
 
 declare module '../host/index.ts' {

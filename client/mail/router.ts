@@ -16,7 +16,6 @@ import {
   type FeatureHost,
   getClientEarly,
   getEdges,
-  getExtensions,
   getFeatureHost,
   isOnDevice,
   type LinkedMessage,
@@ -99,12 +98,6 @@ export function open(waypost: Waypost): void {
   void router.tryToStartMail()
 }
 
-/** Returns undefined unless mail is open and the identity is persistent. */
-export function findRouter(host: FeatureHost): ChannelRouter | undefined {
-  const { messageRouter } = getExtensions(host)
-  return messageRouter instanceof ChannelRouter ? messageRouter : undefined
-}
-
 /**
  * Tells the peers who ask that this tab runs mail (send-calls.ts). This must begin before the rest
  * of mail has loaded, or the client would meanwhile answer that it does not.
@@ -157,8 +150,6 @@ export class ChannelRouter implements MessageRouter {
   /** All callers share one attempt, which is repeated only if it has failed. */
   readonly #ensureStarted: () => Promise<void>
   readonly #receiving = new SerialQueue()
-  /** What mail's history has asked for before mail had started. */
-  readonly #earlyCalls: ((mail: Mail) => void)[] = []
   #mail: Mail | undefined
   /** Why the last attempt to start mail failed. */
   #startError: unknown
@@ -170,12 +161,6 @@ export class ChannelRouter implements MessageRouter {
     this.#channels = channels
     this.#ensureStarted = lazy(async () => {
       this.#mail = await startMail()
-
-      for (const call of this.#earlyCalls.splice(0)) {
-        if (this.#mail !== undefined) {
-          call(this.#mail)
-        }
-      }
     })
   }
 
@@ -275,32 +260,6 @@ export class ChannelRouter implements MessageRouter {
     const isRefused = hasErrorCode(problem, 'not-allowed')
     if (isRefused) {
       getEdges(this.#host).forgetRefusal()
-    }
-  }
-
-  // ---- for mail's history -----------------------------------------------------------------------
-
-  /**
-   * Reports the id of each message that has left this device, from any tab, until the signal
-   * aborts. It starts with those that have left earlier and are still in the outbox.
-   */
-  watchSent(listener: (id: string) => void, signal: AbortSignal): void {
-    this.#whenStarted((mail) => {
-      mail.watchSent(listener, signal).catch(this.#host.report.failure('reading the outbox'))
-    })
-  }
-
-  /** Stops trying to send a message of any tab, also one that was written before a reload. */
-  cancel(id: string): void {
-    this.#whenStarted((mail) => mail.cancel(id))
-  }
-
-  #whenStarted(call: (mail: Mail) => void): void {
-    if (this.#mail === undefined) {
-      this.#earlyCalls.push(call)
-      void this.tryToStartMail()
-    } else {
-      call(this.#mail)
     }
   }
 }

@@ -177,11 +177,6 @@ export class ClientSender implements ChannelOwner {
     return this.#router?.withoutSelf(list)
   }
 
-  /** The callback through which features observe each `send()`, once a feature is open. */
-  get onSend(): ChannelOwner['onSend'] {
-    return this.client.features?.onSend
-  }
-
   get isClosed(): boolean {
     return this.client.isClosed
   }

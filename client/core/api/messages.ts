@@ -68,8 +68,6 @@ export interface MessageInfo<From> {
   readonly via: Via
   /** When `send()` was called, according to the sender's clock, which may be wrong. */
   readonly sentAt: Date
-  /** The message as it was sent, before the channel's schema transformed it. */
-  readonly raw: unknown
   /**
    * Set only on a copy of your own message from another tab or device (see `copyToSelf`). It names
    * that message's recipient.

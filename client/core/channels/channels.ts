@@ -183,12 +183,7 @@ export class Channels<From extends Contact> {
     const sending = isReliable
       ? this.#whenReady('send', value, options, send)
       : send(value, options)
-    const result = Object.assign(sending, { id: toBase64url(id) })
-    if (isReliable) {
-      this.owner.onSend?.(channel, value, options?.to, result)
-    }
-
-    return result
+    return Object.assign(sending, { id: toBase64url(id) })
   }
 
   async #sendMessage(message: PlainMessage, options: AddressedOptions = {}): Promise<Receipt> {

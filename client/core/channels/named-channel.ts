@@ -420,7 +420,6 @@ export class NamedChannel<From extends Contact> {
       from,
       via,
       to,
-      raw: message.value,
       id: toBase64url(id),
       sentAt: new Date(readSentAtMs(id)),
       // Few listeners of plain messages read the signal, so theirs is created on demand.

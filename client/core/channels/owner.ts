@@ -7,7 +7,7 @@ import type { ContentMessage, Reply } from '../../../protocol/core/channels/mess
 import type { HandleEvents, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { SharedResource } from '../base/handles.ts'
-import type { SendListener, Tracer } from '../extensions.ts'
+import type { Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ReceivedMessage } from './messages.ts'
 
@@ -90,8 +90,6 @@ interface ClientOnly {
   readonly extraOptions: readonly string[]
   /** Once this is true, no message is delivered, so that mail still has it after a restart. */
   readonly isClosed: boolean
-  /** Called for each reliable message that the application sends. */
-  readonly onSend: SendListener | undefined
   /**
    * Leaves the sender itself out of a list in `to`. Returns undefined to keep the list as it is.
    */

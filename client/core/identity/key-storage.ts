@@ -15,7 +15,6 @@ const SHARED_FOLDERS = [
   'blocked', // The peers that the user has blocked.
   'documents',
   'attachments', // The files of documents that still wait for their upload.
-  'mail-history', // Which of the documents hold messages.
   'users/[^/]+/pins', // The keys of other users, in each network.
 ]
 const SHARED_PATH = new RegExp(`^(${SHARED_FOLDERS.join('|')})/`)

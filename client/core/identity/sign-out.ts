@@ -13,7 +13,6 @@ import {
   BOOKKEEPING_MARK,
   DETACHED_FILE_MARK,
   documentIdInKey,
-  MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
   QUEUED_FILES_FOLDER,
   type Storage,
@@ -196,16 +195,7 @@ async function describeUnsentEdits(getStorage: (feature: string) => Storage): Pr
   const edits = pending.filter(([key]) => !key.includes(BOOKKEEPING_MARK))
   const documentIds = new Set(edits.map(([key]) => documentIdInKey(key)))
 
-  // `openMailHistory()` stores conversations as documents. The user does not know them as
-  // documents, so we describe them separately.
-  const histories = await getStorage('mail-history').list(MAIL_HISTORIES_FOLDER)
-  const unsentHistories = histories.filter(([key]) => documentIds.has(documentIdInKey(key)))
-  const editedCount = documentIds.size - unsentHistories.length
-
-  return [
-    ...(editedCount > 0 ? [`edits to ${plural(editedCount, 'document')}`] : []),
-    ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
-  ]
+  return documentIds.size > 0 ? [`edits to ${plural(documentIds.size, 'document')}`] : []
 }
 
 /** This page has no mail feature, but another page of the site may have left messages behind. */

@@ -164,8 +164,6 @@ export const DEVICE_REMOVED_KEY = 'removed'
 
 /** In `documents`, followed by a document's id: the edits that the edge has not stored yet. */
 export const UNSENT_EDITS_FOLDER = 'pending/'
-/** In `mail-history`, followed by a document's id: marks a document that holds messages. */
-export const MAIL_HISTORIES_FOLDER = 'history/'
 /** In `mail`: the content of each outgoing message, until it is confirmed. */
 export const OUTGOING_MAIL_FOLDER = 'plaintext/'
 /** In `attachments`, followed by a document's id: each attached file that waits for its upload. */

@@ -38,7 +38,7 @@ export interface DocumentOptions extends HandleOptions {
   readonly version?: number
   /**
    * Pass false to keep the document out of `listDocuments`, `watchDocuments` and `useDocuments`,
-   * for example if it holds your app's settings or message history. Pass it each time that you open
+   * for example if it holds your app's settings. Pass it each time that you open
    * the document. Default: true.
    */
   readonly listed?: boolean

@@ -31,8 +31,7 @@ const WAKE_UP_MS = 2_000
  */
 const REMEMBER_ERROR_MS = 500
 
-/** Most of what the hooks open are full handles. Mail histories are not. */
-export type Opened = Pick<Handle, 'close'> & Partial<Pick<Handle, 'state' | 'error'>>
+export type Opened = Pick<Handle, 'state' | 'error' | 'close'>
 
 export interface HandleRequest<Value extends Opened> {
   /** What the handle is opened on, such as the client for a room. Each parent has its own cache. */
@@ -283,19 +282,15 @@ export class CachedHandle<Value extends Opened = Opened> {
 
       cachedByHandle.set(handle, this as CachedHandle)
 
-      if ('ready' in handle) {
-        getOpenHandle(handle, 'a hook').follow(signal, ({ isReady, error }) => {
-          attempt.isReady = isReady
+      getOpenHandle(handle, 'a hook').follow(signal, ({ isReady, error }) => {
+        attempt.isReady = isReady
 
-          // React may render before `watchState` reports, and would show this error for a moment.
-          if (error !== undefined && this.request.reopensAfter?.(error)) {
-            onChange()
-          }
-        })
-        signal.addEventListener('abort', watchState(handle, onChange))
-      } else {
-        queueMicrotask(onChange)
-      }
+        // React may render before `watchState` reports, and would show this error for a moment.
+        if (error !== undefined && this.request.reopensAfter?.(error)) {
+          onChange()
+        }
+      })
+      signal.addEventListener('abort', watchState(handle, onChange))
     }
 
     this.#hasAccessNews = false

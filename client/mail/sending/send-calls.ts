@@ -3,7 +3,6 @@
 // and decides how each call ends. mail.ts passes the leader's reports to `dispatch`.
 
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
-import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -34,9 +33,6 @@ import type { OutgoingMail, UnaddressedMail } from '../tabs/messages.ts'
 import { createOwnCopy } from './outbox.ts'
 import { PeerProbes } from './peer-probes.ts'
 import type { ReceiptEvents } from './receipts.ts'
-
-/** How many cancelled messages this tab remembers. */
-const CANCELLED_MAX = 1_024
 
 /**
  * How long `send` waits for the lookup. For a user with a pin, `userLookups.find` gives up on a
@@ -75,8 +71,6 @@ export class SendCalls {
   readonly #runner: MachineRunner<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
   readonly #calls = new Map<string, Call>()
   readonly #queues = { user: new OrderedTasks(), peer: new OrderedTasks() }
-  /** A message can be cancelled before its call has begun, or while no tab is the leader. */
-  readonly #cancelled = new BoundedMap<string, WaypostError>(CANCELLED_MAX)
 
   constructor(
     context: TabContext,
@@ -119,21 +113,9 @@ export class SendCalls {
     this.#runner.dispatch(input)
   }
 
-  /** Takes a message out of the outbox, and ends its call if this tab has one. */
-  cancel(id: string): void {
-    const error = new WaypostError('aborted', 'the message was cancelled')
-    this.#cancelled.set(id, error)
-    this.dispatch({ kind: 'aborted', id, error })
-  }
-
-  /** Tells a new leader what to send, and what not to. */
+  /** Tells a new leader what to send. */
   reportToNewLeader(): void {
     this.probes.reportToNewLeader()
-
-    for (const id of this.#cancelled.keys()) {
-      this.#context.toLeader({ kind: 'cancel', id })
-    }
-
     this.dispatch({ kind: 'leaderChanged' })
   }
 
@@ -183,7 +165,7 @@ export class SendCalls {
     }
 
     const id = toBase64url(request.id)
-    this.#throwIfStopped(id, signal)
+    this.#throwIfStopped(signal)
 
     // Our own copy names the recipient, so without one we leave making it to the leader.
     const address = recipient ?? { userId: name.id, copyToSelf: copyToSelf === true }
@@ -203,17 +185,12 @@ export class SendCalls {
     return getAccount(this.#context.host).login?.hasServerSecret ?? false
   }
 
-  /** Throws if the client has closed, or the message was aborted or cancelled before it began. */
-  #throwIfStopped(id: string, signal: AbortSignal | undefined): void {
+  /** Throws if the client has closed, or the message was aborted before it began. */
+  #throwIfStopped(signal: AbortSignal | undefined): void {
     this.#context.host.signal.throwIfAborted()
 
     if (signal?.aborted) {
       throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
-    }
-
-    const cancellation = this.#cancelled.get(id)
-    if (cancellation !== undefined) {
-      throw cancellation
     }
   }
 

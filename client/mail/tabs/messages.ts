@@ -98,7 +98,5 @@ export type FromLeader =
 export type TabMessage =
   | FromLeader
   | { readonly kind: 'toLeader'; readonly message: ToLeader }
-  /** No tab may go on sending this mail, or hand it to a later leader. */
-  | { readonly kind: 'cancelled'; readonly id: string }
   /** There is a new leader, to which the other tabs hand their pending work again. */
   | { readonly kind: 'elected' }

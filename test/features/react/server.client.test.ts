@@ -3,7 +3,7 @@
 import { createElement as h, type ReactNode, Suspense } from 'react'
 import { renderToReadableStream, renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { useAgreement, useMailHistory } from '../../../client/experimental/react-hooks/index.ts'
+import { useAgreement } from '../../../client/experimental/react-hooks/index.ts'
 import * as hooks from '../../../client/react.ts'
 
 function Lobby() {
@@ -16,7 +16,6 @@ function Lobby() {
     notes,
     useAgreement(waypost),
     hooks.useTopic('news'),
-    useMailHistory('dm'),
     hooks.useDocuments()[0],
     hooks.useDevices()[0],
     hooks.useContent(notes, (doc) => doc.toJSON()),

@@ -21,7 +21,6 @@ it.each(['signed-out', 'closed'])('rejects new calls of features with `%s`', asy
     openDocument: (waypost) => sdk.openPrivateDocument(waypost, 'notes').ready,
     openRoomDocument: (waypost) => sdk.openDocument(waypost.room('lobby')).ready,
     listDocuments: (waypost) => sdk.listDocuments(waypost),
-    openMailHistory: (waypost) => sdk.openMailHistory(waypost, 'dm'),
     upload: (waypost) => sdk.attachments.upload(waypost, createFile()),
     download: (waypost) => sdk.attachments.download(waypost, file),
     findUser: (waypost) => sdk.findUser(waypost, 'bob'),

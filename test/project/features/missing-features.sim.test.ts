@@ -33,7 +33,6 @@ describe('a call that needs a feature', () => {
     const mail = "`openMail(waypost)`, from 'waypost/mail'"
     expect(await hintOf(() => channel.send('hello', { to: BOB }))).toContain(mail)
     expect(await hintOf(() => channel.send('hello', { to: BOB, ttlMs: 1_000 }))).toContain(mail)
-    expect(await hintOf(() => team.sdk.openMailHistory(ada.waypost, 'dm'))).toContain(mail)
   })
 })
 

@@ -376,7 +376,7 @@ const PASSED: readonly Case[] = [
     rule: 'tiers',
     what: 'an experimental feature importing a stable one',
     files: {
-      'client/experimental/mail-history/a.ts': `import '../../features/documents/index.ts'`,
+      'client/experimental/peer/a.ts': `import '../../features/documents/index.ts'`,
     },
   },
   {

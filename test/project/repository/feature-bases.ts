@@ -14,7 +14,6 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   doctor: ['dht', 'documents', 'mail'],
   documents: ['attachments', 'connections', 'users'],
   mail: ['users'],
-  'mail-history': ['documents', 'mail'],
   media: ['connections'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
   node: ['connections', 'dht', 'mail', 'peer-exchange'],
@@ -23,7 +22,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
   react: ['attachments', 'documents', 'topics', 'users'],
-  'react-hooks': ['agreement', 'mail', 'mail-history', 'react'],
+  'react-hooks': ['agreement', 'react'],
   server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }

@@ -239,8 +239,7 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  const usesInternals = from.part === 'mail-history' || from.part === 'peer'
-  if (usesInternals && target === DOCUMENT_INTERNALS) {
+  if (from.part === 'peer' && target === DOCUMENT_INTERNALS) {
     return undefined
   }
 

@@ -3,7 +3,7 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { Access } from '../../../../client/core/login/create-token.ts'
-import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Team } from '../../../sim/clients/team.ts'
+import { HOUR, MINUTE, SECOND, startTeam, type Team } from '../../../sim/clients/team.ts'
 import { createFile } from '../simulated-file.ts'
 
 let team: Team
@@ -50,22 +50,20 @@ async function logIn() {
 
 it('sends refused edits as soon as the user may write again', async () => {
   const { tab, suspend, readmit } = await logIn()
-  const history = await tab.run((waypost) => team.sdk.openMailHistory<string>(waypost, 'dm'))
   const board = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'board').ready)
   const untouched = await tab.run(
     (waypost) => team.sdk.openPrivateDocument(waypost, 'untouched').ready,
   )
   await suspend()
 
-  await errorCode(tab.run(() => history.send('Hello?', { to: { userId: 'bob' } })))
   await tab.run(() => board.doc.getMap().set('title', 'Trip'))
-  await team.until(() => history.error && board.error)
+  await team.until(() => board.error)
 
   let stateEventCount = 0
   untouched.on('state', () => (stateEventCount += 1))
   await readmit()
 
-  expect([history.error, board.error, board.saved]).toEqual([undefined, undefined, 'edge'])
+  expect([board.error, board.saved]).toEqual([undefined, 'edge'])
   expect(stateEventCount).toBe(0)
 })
 

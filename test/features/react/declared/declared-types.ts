@@ -9,8 +9,6 @@ import {
   openPrivateDocument,
   type PrivateDocument,
 } from 'waypost/documents'
-import { openMailHistory } from 'waypost/experimental/mail-history'
-import { useMailHistory } from 'waypost/experimental/react'
 import {
   useChannel,
   useContent,
@@ -167,9 +165,6 @@ export async function channels(waypost: Waypost, room: Room, peer: Peer): Promis
   expectTypeOf(moves.request).parameter(0).toEqualTypeOf<{ square: number }>()
 
   expectTypeOf(waypost.channel('chat').request).parameter(0).toBeString()
-  expectTypeOf((await openMailHistory(waypost, 'chat')).send)
-    .parameter(0)
-    .toBeString()
 
   // The compiler uses the constraint of `Name` here, which is what a call is checked against.
   expectTypeOf(room.channel).parameter(0).toEqualTypeOf<DeclaredName>()
@@ -195,9 +190,6 @@ export function useHooks(waypost: Waypost): void {
 
   const mail = useChannel(waypost, 'sum')
   useListener(mail, 'message', (numbers) => numbers.length)
-
-  const messages = useMailHistory('chat')?.messages
-  expectTypeOf(messages?.[0]?.content).toEqualTypeOf<string | undefined>()
 }
 
 export async function server(backend: Backend): Promise<void> {
