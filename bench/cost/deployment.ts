@@ -3,6 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { build } from 'esbuild'
 import type { JSHandle, Page } from 'playwright-core'
 import { newSecret } from '../../cli/dev-vars.ts'
@@ -13,6 +14,7 @@ import { dist, root } from '../../scripts/paths.ts'
 import { workerBundle } from '../../scripts/source-edge.ts'
 import type { NewPage } from '../browser.ts'
 import type { Apps } from '../pages/cost.ts'
+import { installFastClock } from './fast-clock.ts'
 
 const TOKEN_SECRET = newSecret()
 const IDENTITY_SECRET = newSecret()
@@ -20,6 +22,10 @@ const ADMIN_TOKEN = newSecret()
 /** At the usual rate, looking for objects to hibernate would take most of a run's CPU time. */
 const TICK_MS = 1_000
 const SHARED_ADDRESS = '203.0.113.7'
+/** A fast clock jumps by less than a client would take for a frozen peer or a lost answer. */
+const JUMP_MS = 1_000
+/** After each jump, what the timers have sent gets this long to arrive. */
+const JUMP_PAUSE_MS = 20
 
 export interface Setup {
   /** What is deployed. The default is an open edge. */
@@ -34,6 +40,8 @@ export interface Stage {
   readonly newPage: NewPage
   readonly pageUrl: string
   readonly visitMs: number
+  /** True if the clocks of the edge and the pages skip the time between the users' turns. */
+  readonly isFast: boolean
 }
 
 export type Tab<App extends keyof Apps> = JSHandle<Awaited<ReturnType<Apps[App]>>>
@@ -44,6 +52,7 @@ export class Deployment implements AsyncDisposable {
   readonly setup: Setup
   /** Each user's browser, which keeps its storage between visits. */
   readonly #devices = new Map<string, { readonly page: Page; readonly edgeUrl: string }>()
+  #skippedMs = 0
 
   private constructor(edge: MiniflareEdge, stage: Stage, setup: Setup) {
     this.edge = edge
@@ -68,7 +77,7 @@ export class Deployment implements AsyncDisposable {
   async open<App extends keyof Apps>(app: App, user: string, room = 'lobby'): Promise<Tab<App>> {
     const { sharesAddress, relayOnly = false } = this.setup
     const { page, edgeUrl } = this.#devices.get(user) ?? {
-      page: await this.stage.newPage(),
+      page: await this.#newPage(),
       edgeUrl: this.edge.gateway.newUrl(sharesAddress ? SHARED_ADDRESS : undefined),
     }
     this.#devices.set(user, { page, edgeUrl })
@@ -79,6 +88,26 @@ export class Deployment implements AsyncDisposable {
     const options = { app: app as keyof Apps, edge: edgeUrl, user, room, relayOnly, token, secret }
     const tab = await page.evaluateHandle(async (given) => costApps[given.app](given), options)
     return tab as Tab<App>
+  }
+
+  /** The time in the users' browsers. */
+  get nowMs(): number {
+    return Date.now() + this.#skippedMs
+  }
+
+  async waitUntil(timeMs: number): Promise<void> {
+    while (this.stage.isFast && this.nowMs < timeMs) {
+      await sleep(JUMP_PAUSE_MS)
+      await this.edge.controls.advance(JUMP_MS, { assumePings: false })
+      await Promise.all(
+        Array.from(this.#devices.values(), ({ page }) =>
+          page.evaluate((ms) => skipTime(ms), JUMP_MS),
+        ),
+      )
+      this.#skippedMs += JUMP_MS
+    }
+
+    await sleep(Math.max(0, timeMs - this.nowMs))
   }
 
   /** Everyone navigates away from the app. */
@@ -99,6 +128,15 @@ export class Deployment implements AsyncDisposable {
     } finally {
       await this.edge.close()
     }
+  }
+
+  async #newPage(): Promise<Page> {
+    const page = await this.stage.newPage()
+    if (this.stage.isFast) {
+      await page.addInitScript(installFastClock)
+    }
+
+    return page
   }
 
   async #tokenOf(userId: string): Promise<string | undefined> {

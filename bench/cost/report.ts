@@ -5,7 +5,7 @@ import { FREE_PLAN, type Usage } from '../../protocol/core/testing/ledger.ts'
 import { VISIT_SHARDS } from '../../protocol/features/admin/blacklist/visits.ts'
 import { SHARDS } from '../../protocol/features/users/shards.ts'
 import { sharedIntervalMs } from '../../protocol/rooms/membership/pacing.ts'
-import type { Measurement, Scenario, ScenarioName } from './scenarios.ts'
+import { type Measurement, SCENARIOS, type Scenario, type ScenarioName } from './scenarios.ts'
 
 export type Result = Pick<Scenario, 'title' | 'unit'> & Measurement
 export type Results = Readonly<Record<ScenarioName, Result>>
@@ -49,16 +49,21 @@ function table(titles: readonly string[], rows: readonly (readonly string[])[]):
     .join('\n')
 }
 
+const IN_SUMMARY: readonly ScenarioName[] = ['chat', 'partyserver', 'relayed', 'document', 'mail']
+/** The plan for a million users is calculated from these. */
+const IN_LARGE_PLAN: readonly ScenarioName[] = ['tokens', 'document-logins', 'mail-logins']
+
+export const today = () => new Date().toISOString().slice(0, 10)
+
 /** Returns the text for each `<!-- cost NAME -->` in the docs. */
 export function sections(results: Results, visitMinutes: number): Record<string, string> {
-  const { chat, partyserver, relayed, document, mail } = results
-  const ofClosedEdge = [results.tokens, results['document-logins'], results['mail-logins']]
+  const ofClosedEdge = IN_LARGE_PLAN.map((name) => results[name])
   const withUnit = (...units: Result['unit'][]) =>
     Object.values(results).filter(({ unit }) => units.includes(unit))
 
   return {
-    summary: summary([chat, partyserver, relayed, document, mail]),
-    date: `Measured on ${new Date().toISOString().slice(0, 10)}, with visits of ${visitMinutes} minutes.`,
+    summary: summary(IN_SUMMARY.map((name) => results[name])),
+    date: `Measured on ${today()}, with visits of ${visitMinutes} minutes.`,
     users: dailyUsers(withUnit('user-hour')),
     meters: meterTable(withUnit('user-hour', 'user', 'hour', 'day')),
     tabs: idleTabs(withUnit('tab-day')),
@@ -68,6 +73,35 @@ export function sections(results: Results, visitMinutes: number): Record<string,
     load: sharedLoad(ofClosedEdge),
     bill: largeBill(ofClosedEdge),
   }
+}
+
+/** True if `withRowsOf` updates everything that the docs derive from this scenario. */
+export function hasOnlyRows(name: ScenarioName): boolean {
+  return SCENARIOS[name].unit === 'user-hour' && !IN_LARGE_PLAN.includes(name)
+}
+
+/** Returns a section's text, with the row of one scenario replaced or added. */
+export function withRowsOf(
+  name: ScenarioName,
+  result: Result,
+  section: string,
+  text: string,
+): string {
+  const tables: Record<string, typeof summary> = {
+    users: dailyUsers,
+    meters: meterTable,
+    ...(IN_SUMMARY.includes(name) && { summary }),
+  }
+  const row = tables[section]?.([result]).split('\n').at(-1)
+  if (row === undefined) {
+    return text
+  }
+
+  const lines = text.split('\n')
+  const titleOf = (line: string) => /^\| (.+?) [|(]/.exec(line)?.[1]
+  const index = lines.findIndex((line) => titleOf(line) === result.title)
+
+  return (index === -1 ? [...lines, row] : lines.with(index, row)).join('\n')
 }
 
 // ---- Cloudflare's plans -------------------------------------------------------------------------

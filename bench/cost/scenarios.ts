@@ -89,7 +89,7 @@ async function measure(
   return { meters, units, chargedRows: meters.chargedRows }
 }
 
-/** The edge's clock jumps only while no client is there to notice. */
+/** The edge's clock makes long jumps only while no client is there to notice. */
 function measureVisit<App extends keyof Apps>(
   deployment: Deployment,
   app: App,
@@ -106,17 +106,17 @@ function measureVisit<App extends keyof Apps>(
 
 /** Lets each user act once in every period of the visit. Resolves to the number of actions. */
 async function takeTurns<User>(
-  { stage }: Deployment,
+  deployment: Deployment,
   users: readonly User[],
   act: (user: User, next: User) => Promise<unknown>,
   periodMs = MESSAGE_EVERY_MS,
 ): Promise<number> {
-  const startMs = Date.now()
+  const { stage, nowMs: startMs } = deployment
   const turns = Math.round((users.length * stage.visitMs) / periodMs)
 
   for (let turn = 0; turn < turns; turn++) {
     await act(users[turn % users.length] as User, users[(turn + 1) % users.length] as User)
-    await sleep(Math.max(0, startMs + ((turn + 1) / turns) * stage.visitMs - Date.now()))
+    await deployment.waitUntil(startMs + ((turn + 1) / turns) * stage.visitMs)
   }
 
   return turns
