@@ -29,7 +29,7 @@ const JUMP_PAUSE_MS = 20
 
 export interface Setup {
   /** What is deployed. The default is an open edge. */
-  readonly server?: 'tokens' | 'logins' | 'hook' | 'hook-with-expiry' | 'partyserver'
+  readonly server?: 'tokens' | 'logins' | 'handler' | 'hook' | 'hook-with-expiry' | 'partyserver'
   readonly relayOnly?: boolean
   /** By default, each user has an IP address of their own. */
   readonly sharesAddress?: boolean
@@ -66,7 +66,10 @@ export class Deployment implements AsyncDisposable {
       PASS_SECRET: newSecret(),
       ICE_SERVERS: '[]',
       ...(setup.server === 'tokens' && { TOKEN_SECRET }),
-      ...(setup.server === 'logins' && { TOKEN_SECRET, IDENTITY_SECRET }),
+      ...((setup.server === 'logins' || setup.server === 'handler') && {
+        TOKEN_SECRET,
+        IDENTITY_SECRET,
+      }),
     }
     const options = { cloud: true, vars, build: await buildServer(setup) }
 
@@ -75,12 +78,8 @@ export class Deployment implements AsyncDisposable {
 
   /** Loads an app in the user's browser, and resolves when it is ready. */
   async open<App extends keyof Apps>(app: App, user: string, room = 'lobby'): Promise<Tab<App>> {
-    const { sharesAddress, relayOnly = false } = this.setup
-    const { page, edgeUrl } = this.#devices.get(user) ?? {
-      page: await this.#newPage(),
-      edgeUrl: this.edge.gateway.newUrl(sharesAddress ? SHARED_ADDRESS : undefined),
-    }
-    this.#devices.set(user, { page, edgeUrl })
+    const { relayOnly = false } = this.setup
+    const { page, edgeUrl } = this.#devices.get(user) ?? (await this.#addDevice(user))
 
     await page.goto(this.stage.pageUrl)
     const token = await this.#tokenOf(user)
@@ -130,13 +129,23 @@ export class Deployment implements AsyncDisposable {
     }
   }
 
-  async #newPage(): Promise<Page> {
+  async #addDevice(user: string) {
     const page = await this.stage.newPage()
+    const edgeUrl = this.edge.gateway.newUrl(this.setup.sharesAddress ? SHARED_ADDRESS : undefined)
+    this.#devices.set(user, { page, edgeUrl })
+
     if (this.stage.isFast) {
       await page.addInitScript(installFastClock)
     }
 
-    return page
+    const handlerUrl = `${edgeUrl}/api/waypost?user=${user}&since=${Date.now()}`
+    await page.exposeFunction('callHandler', async (body: string) => {
+      const headers = { 'Content-Type': 'application/json' }
+      const response = await fetch(handlerUrl, { method: 'POST', headers, body })
+      return { status: response.status, text: await response.text() }
+    })
+
+    return { page, edgeUrl }
   }
 
   async #tokenOf(userId: string): Promise<string | undefined> {
@@ -162,6 +171,22 @@ const workerWithHook = (expiresAt: string) => `import { edge } from './dist/edge
 export * from './dist/edge/objects.js'
 export default edge({ authorize: ({ token }) => ({ userId: token, expiresAt: ${expiresAt} }) })`
 
+/** The login handler is in the edge's Worker, so it is metered too. It believes the URL. */
+const WORKER_WITH_HANDLER = `import { edge } from './dist/edge/index.js'
+import { createBackend } from './client/features/server/index.ts'
+export * from './dist/edge/objects.js'
+const waypost = edge()
+export default {
+  fetch(request, env, context) {
+    const { pathname, searchParams } = new URL(request.url)
+    if (!pathname.endsWith('/api/waypost')) return waypost.fetch(request, env, context)
+
+    const loggedInAt = new Date(Number(searchParams.get('since')))
+    const access = { userId: searchParams.get('user'), loggedInAt, rooms: ['team'] }
+    return createBackend(env).authorize(request, access)
+  },
+}`
+
 async function buildServer({ server }: Setup): Promise<EdgeBuild> {
   const packaged = packagedBuild()
   if (server === undefined || server === 'tokens' || server === 'logins') {
@@ -175,6 +200,7 @@ async function buildServer({ server }: Setup): Promise<EdgeBuild> {
 
   const contents = {
     partyserver: PARTYSERVER,
+    handler: WORKER_WITH_HANDLER,
     hook: workerWithHook('undefined'),
     'hook-with-expiry': workerWithHook('new Date(Date.now() + 600_000)'),
   }[server]

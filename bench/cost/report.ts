@@ -49,7 +49,14 @@ function table(titles: readonly string[], rows: readonly (readonly string[])[]):
     .join('\n')
 }
 
-const IN_SUMMARY: readonly ScenarioName[] = ['chat', 'partyserver', 'relayed', 'document', 'mail']
+const IN_SUMMARY: readonly ScenarioName[] = [
+  'chat',
+  'partyserver',
+  'relayed',
+  'document',
+  'mail',
+  'team',
+]
 /** The plan for a million users is calculated from these. */
 const IN_LARGE_PLAN: readonly ScenarioName[] = ['tokens', 'document-logins', 'mail-logins']
 

@@ -223,6 +223,64 @@ async function dht(deployment: Deployment): Promise<Measurement> {
   })
 }
 
+// ---- a team chat --------------------------------------------------------------------------------
+
+const TEAM_SIZE = 5
+/** Each user has eight channels, and conversations with two colleagues. */
+const FEEDS_PER_USER = 10
+/** With this many from each user, a channel has more than the page with which it opens. */
+const EARLIER_POSTS = 11
+
+async function teamChat(deployment: Deployment): Promise<Measurement> {
+  const lastNumbers = new Map<string, number>()
+  const readCounts = (tab: Tab<'team'>) => tab.evaluate((page) => page.readCounts())
+  const moveOn = (tab: Tab<'team'>) => tab.evaluate((page) => page.moveOn())
+  const post = async (tab: Tab<'team'>) => {
+    const [id, number] = await tab.evaluate((page) => page.post())
+    lastNumbers.set(id, Math.max(number, lastNumbers.get(id) ?? 0))
+  }
+
+  // An earlier visit starts the conversations, and writes the history.
+  const earlier = await arrive(deployment, 'team', TEAM_SIZE)
+  for (const [index, tab] of earlier.entries()) {
+    await tab.evaluate((page, to) => page.startConversation(to), `user-${(index + 1) % TEAM_SIZE}`)
+  }
+
+  const writeHistory = async (tab: Tab<'team'>) => {
+    while ((await readCounts(tab)).length < FEEDS_PER_USER) {
+      await sleep(MOMENT_MS)
+    }
+
+    for (let feed = 0; feed < FEEDS_PER_USER; feed++) {
+      await Promise.all(Array.from({ length: EARLIER_POSTS }, () => post(tab)))
+      await moveOn(tab)
+    }
+  }
+
+  await Promise.all(earlier.map(writeHistory))
+  await sleep(2 * MOMENT_MS) // The last batches of edits are saved.
+  await deployment.leave()
+  await sleep(MOMENT_MS)
+  await deployment.edge.controls.advance(CLEAN_UP_MS)
+
+  return measureVisit(deployment, 'team', TEAM_SIZE, async (tabs) => {
+    let turn = 0
+    await takeTurns(deployment, tabs, async (tab) => {
+      await post(tab)
+
+      // Each user moves on after every second post.
+      if (Math.floor(turn++ / TEAM_SIZE) % 2 === 1) {
+        await moveOn(tab)
+      }
+    })
+
+    for (const tab of tabs) {
+      const current = (await readCounts(tab)).filter(([id, count]) => count === lastNumbers.get(id))
+      check(current.length === FEEDS_PER_USER, `only ${current.length} feeds are up to date`)
+    }
+  })
+}
+
 // ---- typing -------------------------------------------------------------------------------------
 
 /** People write in bursts, and sometimes stop to think. This makes about 30 words a minute. */
@@ -383,6 +441,7 @@ export const SCENARIOS = {
   'tab-room': allDay('A room of two', 'chat', 2),
   'tab-document': allDay('A document of two', 'document', 2),
   'tab-mail': allDay('Mail', 'mail', 1),
+  team: visit('A team chat with logins, channels and history', teamChat, { server: 'handler' }),
   chat: visit('A chat of two', chat),
   partyserver: visit('A chat of two on plain partyserver', chat, { server: 'partyserver' }),
   relayed: visit('A chat of two, relayed', chat, { relayOnly: true }),

@@ -8,6 +8,7 @@ import { openTopic } from '../../client/features/topics/index.ts'
 import { createClient } from '../../client/index.ts'
 import type { MailStatus } from '../../client/mail/index.ts'
 import { openMail } from '../../client/mail.ts'
+import { openTeamChat } from './team-chat.ts'
 
 export interface AppOptions {
   readonly edge: string
@@ -23,6 +24,8 @@ export type Apps = typeof APPS
 
 declare global {
   var costApps: Apps
+  /** Calls the login handler as this page's user, without a preflight. */
+  var callHandler: (body: string) => Promise<{ status: number; text: string }>
 }
 
 const MESSAGE = 'A chat message of an ordinary length.'
@@ -62,6 +65,15 @@ const APPS = {
 
     const send = async () => void (await chat.send(MESSAGE))
     return { send, paths, isOnline: () => room.state === 'online' }
+  },
+
+  team({ edge }: AppOptions) {
+    const auth = async ({ body }: RequestInit) => {
+      const { status, text } = await callHandler(body as string)
+      return new Response(text || null, { status })
+    }
+
+    return openTeamChat(createClient({ edge, auth }), MESSAGE)
   },
 
   async document(options: AppOptions) {
