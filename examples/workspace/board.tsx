@@ -61,13 +61,7 @@ export function Board({ team, me }: Props) {
   return (
     <>
       <BoardHeading team={team} />
-      <Composer
-        label="New card"
-        submitLabel="Add card"
-        disabled={me === undefined}
-        takesPhotos
-        onSend={add}
-      />
+      <Composer label="New card" submitLabel="Add card" disabled={me === undefined} onSend={add} />
       <Problem error={removing.error} />
       <div className="board">
         {COLUMNS.map(({ id, title, action, next }) => (

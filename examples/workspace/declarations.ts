@@ -1,5 +1,5 @@
 // The types of our presence and channels. Waypost's rooms, messages and hooks all use them.
-import type { Attachment } from 'waypost/attachments'
+import 'waypost'
 
 declare module 'waypost' {
   /**
@@ -13,7 +13,6 @@ declare module 'waypost' {
   }
 
   interface Channels {
-    'direct-messages': { text: string; photo?: Attachment | undefined }
     /** It carries only files, and no messages. */
     files: undefined
   }

@@ -1,66 +1,73 @@
-// Direct messages. They are mail, so they wait for a user who is offline or has never signed in.
+// Direct messages. A conversation is a feed in a private document that two users share, so it is the
+// same on all their devices, and waits for someone who has never signed in.
 //
-// Their history is the same on each of the user's devices. It has no forward secrecy: whoever gets
-// the user's keys can read it, and that includes our server.
-import type { Channels } from 'waypost'
-import type { HistoryMessage, MailHistory } from 'waypost/experimental/mail-history'
-import { useConversation } from 'waypost/experimental/react'
-import { usePrivateDocument } from 'waypost/react'
-import { Heading, Problem, useAction } from './components.tsx'
-import { Composer, Messages } from './posts.tsx'
-import { person } from './team.ts'
+// Whoever gets a user's keys can read all of it, and that includes our server.
+import { type ListedDocument, openPrivateDocument } from 'waypost/documents'
+import { usePrivateDocument, useWaypost } from 'waypost/react'
+import { Empty, Heading, Problem, useAction } from './components.tsx'
+import { Messages } from './feed.tsx'
+import { person, TEAM } from './team.ts'
 import { Verification } from './verification.tsx'
 
-const NOTES: Partial<Record<HistoryMessage['state'], string>> = {
-  pending: 'Not delivered yet',
-  sent: 'Sent',
-  delivered: 'Delivered',
-  failed: 'Not delivered',
-  expired: 'Expired',
+export interface Conversation {
+  readonly userId: string
+  /** Names the conversation in the page's address. */
+  readonly target: string
+  /** Its document. This is undefined until one of the two has started the conversation. */
+  readonly nameOrUrl: string | undefined
 }
 
-interface Props {
-  history: MailHistory<Channels['direct-messages']> | undefined
-  me: string
-  userId: string
-}
+const nameFor = (recipient: string) => `dm/${recipient}`
 
-export function Conversation({ history, me, userId }: Props) {
-  const { name } = person(userId)
+/** Lists one for each colleague, or two if both users have started one at the same moment. */
+export function listConversations(
+  documents: readonly ListedDocument[],
+  me: string,
+): Conversation[] {
+  return TEAM.filter(({ id }) => id !== me).flatMap(({ id: userId }) => {
+    // Anyone can give a document any name, so only `sharedBy` says whom it comes from.
+    const ours = documents.find(({ name, sharedBy }) => !sharedBy && name === nameFor(userId))
+    const theirs = documents.find(
+      ({ name, sharedBy }) => sharedBy === userId && name === nameFor(me),
+    )
 
-  // A colleague's client can send anything.
-  const shown = useConversation(history, userId)
-    .filter(({ content }) => typeof content?.text === 'string')
-    .map(({ id, isOwn, content: { text, photo }, sentAt, state, error }) => {
-      const from = isOwn ? me : userId
-      const note = error ? `${NOTES.failed}: ${error.message}` : NOTES[state]
-      return { id, from, text, photo, sentAt: sentAt.getTime(), note }
-    })
-
-  // A message carries only a reference to its photo, which lasts as long as this document.
-  const sentPhotos = usePrivateDocument('sent-photos', { listed: false, suspend: false })
-  const [send, { error }] = useAction(async (text: string, file?: File) => {
-    const photo = file && (await sentPhotos?.attach(file))
-    await history?.send({ text, photo }, { to: { userId } })
+    const first = { userId, target: userId, nameOrUrl: ours?.name ?? theirs?.url }
+    return ours && theirs ? [first, { userId, target: theirs.id, nameOrUrl: theirs.url }] : [first]
   })
+}
+
+export function DirectMessages({ userId, nameOrUrl }: Conversation) {
+  const { name } = person(userId)
+  const waypost = useWaypost()
+  const shared = usePrivateDocument(nameOrUrl, { suspend: false })
+
+  const [start, { isPending, error }] = useAction(async () => {
+    const created = openPrivateDocument(waypost, nameFor(userId))
+    await created.members.add({ userId }, 'write').finally(() => created.close())
+  })
+
+  // If sharing fails halfway, the document exists, and the user has to try again.
+  const isShared = nameOrUrl !== undefined && shared?.members.list().length !== 1
+  const isStarted = isShared && !isPending && error === undefined
 
   return (
     <>
-      <Heading title={name}>
-        Messages wait up to a week for {name}, even before the first sign-in.
-      </Heading>
+      <Heading title={name}>Messages wait for {name}, even before the first sign-in.</Heading>
       <Verification userId={userId} />
-      <Messages
-        messages={history && shown}
-        empty={`This is the start of your conversation with ${name}.`}
-      />
-      <Problem error={error ?? history?.error ?? sentPhotos?.error} />
-      <Composer
-        label={`Message ${name}`}
-        disabled={!history || !sentPhotos}
-        takesPhotos
-        onSend={send}
-      />
+      <Problem error={error} />
+      {isStarted ? (
+        <Messages
+          parent={shared}
+          label={`Message ${name}`}
+          empty={`This is the start of your conversation with ${name}.`}
+        />
+      ) : (
+        <Empty icon="chat">
+          <button type="button" className="primary" disabled={isPending} onClick={() => start()}>
+            Start a conversation
+          </button>
+        </Empty>
+      )}
     </>
   )
 }

@@ -1,29 +1,37 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room } from 'waypost'
-import type { MailHistory } from 'waypost/experimental/mail-history'
-import { useDocuments, usePeople, useStatus, useValue, useWaypost } from 'waypost/react'
+import type { ListedDocument } from 'waypost/documents'
+import {
+  type HookError,
+  usePeople,
+  usePrivateDocument,
+  useStatus,
+  useValue,
+  useWaypost,
+} from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
-import { person, TEAM } from './team.ts'
+import { Unread } from './feed.tsx'
+import type { Conversation } from './messages.tsx'
+import { person } from './team.ts'
 
 type View = 'board' | 'chat' | 'files' | 'devices' | 'document' | 'messages'
 
 interface Props {
   me: string
   room: Room
-  documents: ReturnType<typeof usePages>
-  unread: MailHistory['unread'] | undefined
+  documents: ReturnType<typeof listPages> & { error: HookError | undefined }
+  conversations: readonly Conversation[]
   /** The number of files that wait to be accepted. */
   offers: number
 }
 
-export function Navigation({ me, room, documents, unread, offers }: Props) {
+export function Navigation({ me, room, documents, conversations, offers }: Props) {
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
-  const news = [...(unread?.values() ?? [])].reduce((sum, count) => sum + count, offers)
 
-  const link = (label: ReactNode, to: View, toTarget = '', count = 0) => (
+  const link = (label: ReactNode, to: View, toTarget = '', badge?: ReactNode) => (
     <a
       key={to + toTarget}
       className="row"
@@ -33,7 +41,7 @@ export function Navigation({ me, room, documents, unread, offers }: Props) {
     >
       {to !== 'messages' && <Icon name={to} />}
       <span className="grow row">{label}</span>
-      {count > 0 && <span className="badge">{count} new</span>}
+      {badge}
     </a>
   )
 
@@ -43,11 +51,13 @@ export function Navigation({ me, room, documents, unread, offers }: Props) {
         <button
           type="button"
           className="menu quiet"
-          aria-label={news > 0 ? `Menu, ${news} unread` : 'Menu'}
           aria-expanded={isMenuOpen}
           onClick={() => setMenuOpen(!isMenuOpen)}
         >
-          <Icon name="menu" /> {news > 0 && <span className="badge">{news}</span>}
+          <span role="img" aria-label="Menu" className="row">
+            <Icon name="menu" />
+          </span>
+          <span className="badge">New</span>
         </button>
         <b className="brand">Workspace</b>
         <ConnectionStatus state={room.state} />
@@ -56,18 +66,34 @@ export function Navigation({ me, room, documents, unread, offers }: Props) {
       </header>
       <nav aria-label="Workspace">
         {link('Board', 'board')}
-        {link('Team chat', 'chat')}
-        {link('Files', 'files', '', offers)}
+        {link('Team chat', 'chat', '', <Unread parent={room} id="team" isOpen={view === 'chat'} />)}
+        {link('Files', 'files', '', offers > 0 && <span className="badge">{offers} new</span>)}
         {link('Your devices', 'devices')}
         <DocumentLinks {...documents} link={link} onCreated={() => setMenuOpen(false)} />
         <h2>Direct messages</h2>
-        {TEAM.filter(({ id }) => id !== me).map(({ id }) =>
-          link(<Teammate room={room} userId={id} />, 'messages', id, unread?.get(id)),
+        {conversations.map((each) =>
+          link(
+            <Teammate room={room} userId={each.userId} />,
+            'messages',
+            each.target,
+            each.nameOrUrl && (
+              <UnreadMessages
+                nameOrUrl={each.nameOrUrl}
+                isOpen={view === 'messages' && target === each.target}
+              />
+            ),
+          ),
         )}
         <Account me={me} />
       </nav>
     </>
   )
+}
+
+/** This keeps the conversation open in every view, so its pending messages are sent too. */
+function UnreadMessages({ nameOrUrl, isOpen }: { nameOrUrl: string; isOpen: boolean }) {
+  const shared = usePrivateDocument(nameOrUrl, { suspend: false })
+  return <Unread parent={shared} id={nameOrUrl} isOpen={isOpen} />
 }
 
 function Account({ me }: { me: string }) {
@@ -139,9 +165,7 @@ function Teammate({ room, userId }: { room: Room; userId: string }) {
 /** With this prefix, no title that a user chooses can name one of the app's other documents. */
 const PAGE = 'pages/'
 
-export function usePages() {
-  const [documents = [], { error }] = useDocuments()
-
+export function listPages(documents: readonly ListedDocument[]) {
   const pages = documents
     .flatMap(({ name, url, sharedBy }) =>
       // A name opens one of our own documents, so we open those of other people by their URL.
@@ -156,7 +180,7 @@ export function usePages() {
       ? target.slice(PAGE.length)
       : (pages.find((page) => page.target === target)?.title ?? 'Document')
 
-  return { pages, error, titleOf }
+  return { pages, titleOf }
 }
 
 function DocumentLinks({
@@ -164,7 +188,7 @@ function DocumentLinks({
   error,
   link,
   onCreated,
-}: ReturnType<typeof usePages> & {
+}: Props['documents'] & {
   link(label: ReactNode, view: View, target: string): ReactNode
   onCreated(): void
 }) {

@@ -2,17 +2,7 @@
 import { type FormEvent, useState } from 'react'
 import type { Attachment } from 'waypost/attachments'
 import { useAttachment } from 'waypost/react'
-import { Avatar, Empty, Icon, Problem, timeOf, useAction } from './components.tsx'
-import { person } from './team.ts'
-
-export interface Message {
-  readonly id: string
-  readonly from: string
-  readonly text: string
-  readonly sentAt: number
-  readonly photo?: Attachment | undefined
-  readonly note?: string | undefined
-}
+import { Icon, Problem, useAction } from './components.tsx'
 
 /** Downloads and decrypts a photo. An `Attachment` is only a small reference to it. */
 export function Photo({ photo }: { photo: Attachment }) {
@@ -44,47 +34,17 @@ export function Photo({ photo }: { photo: Attachment }) {
   return <img className="photo" src={url} alt={photo.name} />
 }
 
-interface MessagesProps {
-  messages: readonly Message[] | undefined
-  empty: string
-  /** Lets everyone's cursor point at the messages. */
-  isShared?: boolean
-}
-
-export function Messages({ messages, empty, isShared }: MessagesProps) {
-  return (
-    // biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users must be able to scroll the log
-    <div className="log" role="log" aria-label="Messages" tabIndex={0}>
-      {!messages?.length && <Empty icon="chat">{messages ? empty : 'Loading…'}</Empty>}
-      <ul className="stack">
-        {messages?.map(({ id, from, text, sentAt, photo, note }) => (
-          <li key={id} className="post row" data-anchor={isShared ? id : undefined}>
-            <Avatar userId={from} />
-            <div className="grow">
-              <b>{person(from).name}</b>{' '}
-              <small>{[timeOf(sentAt), note].filter(Boolean).join(' · ')}</small>
-              <p>{text}</p>
-              {photo && <Photo photo={photo} />}
-            </div>
-          </li>
-        ))}
-      </ul>
-    </div>
-  )
-}
-
 interface ComposerProps {
   label: string
   submitLabel?: string
   disabled?: boolean
-  takesPhotos?: boolean
   /** The form keeps its content until the result has resolved, so a failure loses nothing. */
   onSend(text: string, photo?: File): unknown
-  onTyping?(isTyping: boolean): void
+  onTyping?: ((isTyping: boolean) => void) | undefined
 }
 
 export function Composer(props: ComposerProps) {
-  const { label, submitLabel = 'Send', disabled, takesPhotos, onSend, onTyping } = props
+  const { label, submitLabel = 'Send', disabled, onSend, onTyping } = props
   const [file, setFile] = useState<File>()
 
   const [send, { isPending, error }] = useAction(async (form: HTMLFormElement) => {
@@ -92,6 +52,7 @@ export function Composer(props: ComposerProps) {
 
     form.reset()
     setFile(undefined)
+    onTyping?.(false)
   })
 
   const onSubmit = (event: FormEvent<HTMLFormElement>) => {
@@ -113,17 +74,15 @@ export function Composer(props: ComposerProps) {
           onChange={({ target }) => onTyping?.(target.value !== '')}
           onBlur={() => onTyping?.(false)}
         />
-        {takesPhotos && (
-          <label className="button quiet picker" title="Attach a photo">
-            <Icon name="photo" />
-            <input
-              type="file"
-              accept="image/*"
-              aria-label="Attach a photo"
-              onChange={({ target }) => setFile(target.files?.[0])}
-            />
-          </label>
-        )}
+        <label className="button quiet picker" title="Attach a photo">
+          <Icon name="photo" />
+          <input
+            type="file"
+            accept="image/*"
+            aria-label="Attach a photo"
+            onChange={({ target }) => setFile(target.files?.[0])}
+          />
+        </label>
         <button type="submit" className="primary" disabled={disabled || isPending}>
           {submitLabel}
         </button>

@@ -14,7 +14,7 @@ export function person(userId: string | undefined) {
   return known ?? { id: userId, name: userId ?? 'Someone', color: '#5c5c6c' }
 }
 
-/** The team meets in this room, whose document holds the board and the chat. */
+/** The team meets in this room, whose document holds the board. The chat is one of its feeds. */
 export const ROOM = 'team'
 
 /** An entry of the map 'cards' in the room's document. */

@@ -80,7 +80,7 @@ async function loginOf(c: Context<{ Bindings: Env }>) {
   return hasExpired ? undefined : { userId, loggedInAt: new Date(loggedInAtMs) }
 }
 
-// The one route that Waypost needs. `knownUsers` get mail and documents before they ever sign in.
+// The one route that Waypost needs. `knownUsers` get documents and messages before they sign in.
 app.all('/api/waypost', async (c) => {
   const login = await loginOf(c)
   const access = login && { ...login, rooms: [ROOM], knownUsers: USER_IDS }

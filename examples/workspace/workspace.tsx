@@ -1,8 +1,14 @@
 // The page of a user who is signed in. It opens what must stay open in every view: the team's room
-// with its document, direct messages and transfers.
+// with its document, the list of documents, and transfers.
 import { useState } from 'react'
-import { useMailHistory } from 'waypost/experimental/react'
-import { useDocument, useRetry, useRoom, useTransfers, useWaypost } from 'waypost/react'
+import {
+  useDocument,
+  useDocuments,
+  useRetry,
+  useRoom,
+  useTransfers,
+  useWaypost,
+} from 'waypost/react'
 import { Board } from './board.tsx'
 import { Chat } from './chat.tsx'
 import { Empty, Problem, useRoute } from './components.tsx'
@@ -10,8 +16,8 @@ import { Cursors } from './cursors.tsx'
 import { Devices } from './devices.tsx'
 import { DocumentView } from './document.tsx'
 import { Files } from './files.tsx'
-import { Conversation } from './messages.tsx'
-import { Navigation, usePages } from './navigation.tsx'
+import { DirectMessages, listConversations } from './messages.tsx'
+import { listPages, Navigation } from './navigation.tsx'
 import { ROOM } from './team.ts'
 
 const device = matchMedia('(pointer: coarse)').matches ? 'phone' : 'computer'
@@ -26,8 +32,11 @@ export function Workspace() {
   const team = useDocument(room, { suspend: false })
   const hasContent = team !== undefined && team.state !== 'loading'
 
-  const documents = usePages()
-  const history = useMailHistory('direct-messages')
+  const [listed, { error: listError }] = useDocuments()
+  const documents = { ...listPages(listed ?? []), error: listError }
+  const conversations = listed && me ? listConversations(listed, me) : []
+  const conversation = conversations.find((each) => each.target === target)
+
   const [transfers, sendFile] = useTransfers(room.channel('files'))
   const offers = transfers.filter(({ from, state }) => from && state === 'offered').length
 
@@ -51,7 +60,7 @@ export function Workspace() {
           me={me}
           room={room}
           documents={documents}
-          unread={history?.unread}
+          conversations={conversations}
           offers={offers}
         />
       )}
@@ -74,13 +83,11 @@ export function Workspace() {
 
         {isTeamView && !hasContent && <Empty icon={view}>Loading…</Empty>}
         {view === 'board' && hasContent && !failed && <Board team={team} me={me} />}
-        {view === 'chat' && hasContent && !failed && me && <Chat room={room} team={team} me={me} />}
+        {view === 'chat' && hasContent && !failed && me && <Chat room={room} me={me} />}
         {view === 'document' && me && (
           <DocumentView key={target} nameOrUrl={target} title={documents.titleOf(target)} me={me} />
         )}
-        {view === 'messages' && me && (
-          <Conversation key={target} history={history} me={me} userId={target} />
-        )}
+        {view === 'messages' && conversation && <DirectMessages key={target} {...conversation} />}
         {view === 'files' && <Files room={room} transfers={transfers} sendFile={sendFile} />}
         {view === 'devices' && me && <Devices onNotice={setNotice} />}
       </main>

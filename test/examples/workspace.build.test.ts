@@ -150,6 +150,7 @@ describe.each([
     await shows(ada, /^Saved$/)
 
     await goTo(ada, 'Bob')
+    await button(ada, 'Start a conversation').click()
     await writeWithPhoto(ada, 'Message Bob', 'How about this one?')
     expect(await ada.page.getByRole('alert').allTextContents()).toEqual([])
 
@@ -166,6 +167,9 @@ describe.each([
     await goTo(bob, 'Launch plan')
     await shows(bob, 'Ship on Monday.')
 
+    await button(bob, 'Menu New').click()
+    await bob.page.getByRole('link', { name: /^Ada.*1 new/ }).waitFor()
+    await looksRight(bob, 'unread-phone')
     await goTo(bob, 'Ada')
     await shows(bob, 'How about this one?')
     await showsPhoto(bob)
@@ -219,24 +223,17 @@ describe('two people with two devices each', () => {
     await looksRight(bobLaptop, 'chat')
   })
 
-  it("delivers a direct message to each of Bob's devices once, although one is offline, and shows the receipt", async () => {
+  it("delivers a direct message to each of Bob's devices once, although one is offline", async () => {
     await goOffline(bobPhone)
     await goTo(adaLaptop, 'Bob')
-
-    // The message appears while Bob is still being looked up.
-    adaLaptop.network.slowDown({ delayMs: 1_000 })
+    await looksRight(adaLaptop, 'messages-start')
+    await button(adaLaptop, 'Start a conversation').click()
     await write(adaLaptop, 'Message Bob', 'Lunch at noon?')
-    await shows(adaLaptop, 'Lunch at noon?')
-    adaLaptop.network.recover()
     await goTo(bobLaptop, 'Ada')
     await goTo(adaPhone, 'Bob')
 
     for (const device of [bobLaptop, adaPhone]) {
       await shows(device, 'Lunch at noon?')
-    }
-
-    for (const device of [adaLaptop, adaPhone]) {
-      await shows(device, /· Delivered/)
     }
 
     await goOnline(bobPhone)
@@ -248,7 +245,7 @@ describe('two people with two devices each', () => {
   it('sends what was written offline once the device is back, even after a reload', async () => {
     await goOffline(adaLaptop)
     await write(adaLaptop, 'Message Bob', 'Written on the train')
-    await shows(adaLaptop, 'Not delivered yet')
+    await shows(adaLaptop, 'Not sent yet')
     await looksRight(adaLaptop, 'messages-offline')
     await adaLaptop.page.reload()
     await shows(adaLaptop, 'Written on the train')
@@ -261,9 +258,26 @@ describe('two people with two devices each', () => {
       await shows(device, 'Written on the train')
     }
 
-    await expect.poll(() => adaPhone.page.getByText(/· Delivered/).count()).toBe(2)
+    await shows(adaPhone, 'Written on the train')
     await goTo(bobLaptop, 'Team chat')
     await shows(bobLaptop, 'Still on the train')
+  })
+
+  it('opens a long chat at its newest page, loads older messages, and deletes one for everyone', async () => {
+    for (let number = 1; number <= 50; number++) {
+      await write(adaLaptop, 'Message the team', `Item ${number}`)
+      await shows(bobLaptop, `Item ${number}`)
+    }
+
+    await goTo(adaPhone, 'Team chat')
+    await shows(adaPhone, 'Item 50')
+    await button(adaPhone, 'Show older messages').scrollIntoViewIfNeeded()
+    await looksRight(adaPhone, 'older-phone')
+    await button(adaPhone, 'Show older messages').click()
+    await shows(adaPhone, 'Welcome, everyone')
+
+    await button(adaPhone, 'Delete message').last().click()
+    await bobLaptop.page.getByText('Item 50').waitFor({ state: 'detached' })
   })
 
   it("opens a document on Ada's other device, shares it with Bob's devices, and hides later edits once he is removed", async () => {
