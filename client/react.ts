@@ -22,6 +22,7 @@ export {
   useContent,
   useDocument,
   useDocuments,
+  useFeed,
   useHost,
   useListener,
   usePeers,

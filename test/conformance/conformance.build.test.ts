@@ -224,12 +224,11 @@ for (const { platform, partner } of PAIRS) {
       )
     })
 
-    it('waypost/experimental/mail-history lists both sides of a conversation', async () => {
-      await both(hasMailbox)
-      await both((peer) => peer.openHistory())
-      await both((peer, other, name) => peer.sendKept(name, idOf(other)))
-      await both((peer) => expect.poll(() => peer.history()).toEqual(['ada', 'bob']))
-      await both((peer) => peer.closeHistory())
+    it('waypost/feeds lists the posts of both sides', async () => {
+      const document = unique('feed')
+      await both((peer) => peer.openDocument(document))
+      await both((peer, _, name) => peer.post(name))
+      await both((peer) => expect.poll(() => peer.posts()).toEqual(['ada', 'bob']))
     })
 
     it('waypost/dht resolves names, and fetches content from the edge and from the peer', async () => {

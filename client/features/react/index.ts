@@ -9,6 +9,7 @@ export {
 } from './provider.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
 export { useContent, useDocument, useDocuments, usePrivateDocument } from './use-documents.ts'
+export { useFeed } from './use-feed.ts'
 export { type FollowList, type ListStatus, useList } from './use-list.ts'
 export {
   useChannel,

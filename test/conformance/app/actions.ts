@@ -15,15 +15,12 @@ import {
 } from '../../../client/experimental/agreement.ts'
 import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/experimental/dag/index.ts'
-import {
-  type MailHistory,
-  openMailHistory,
-} from '../../../client/experimental/mail-history/index.ts'
 import { configure, type HeldLink, hold } from '../../../client/experimental/network.ts'
 import {
   openPrivateRoutes,
   type PrivateRoutes,
 } from '../../../client/experimental/private/index.ts'
+import { type Feed, openFeed } from '../../../client/features/documents/feeds/index.ts'
 import { openDocument, type SharedDocument } from '../../../client/features/documents/index.ts'
 import { createIdentitySecret, createToken } from '../../../client/features/server/index.ts'
 import { openTopic, type Topic } from '../../../client/features/topics/index.ts'
@@ -56,7 +53,7 @@ let environment: Environment
 let held: HeldLink
 let topic: Topic<string>
 let notes: SharedDocument
-let history: MailHistory
+let feed: Feed<string>
 let compute: Compute
 let agreement: ReadyAgreement
 let dag: Dag
@@ -136,13 +133,11 @@ export const actions = {
   read: () => notes.doc.getMap('notes').toJSON(),
   saved: () => notes.saved,
 
-  async openHistory() {
-    history = await openMailHistory(waypost, 'kept')
+  async post(text: string) {
+    feed = openFeed<string>(notes, 'chat')
+    await feed.post(text)
   },
-  sendKept: async (text: string, to: PeerId) =>
-    void (await waypost.channel('kept').send(text, { to })),
-  history: () => history.messages.map(({ content }) => content).sort(),
-  closeHistory: () => history.close(),
+  posts: () => feed.posts.map(({ content }) => content).sort(),
 
   async put(size: number) {
     const dht = await openDht(waypost).ready

@@ -3,12 +3,7 @@
 
 import { createElement as h, type ReactNode, StrictMode, Suspense, useState } from 'react'
 import { createRoot } from 'react-dom/client'
-import type { Attachment } from '../../../client/attachments.ts'
-import {
-  useAgreement,
-  useConversation,
-  useMailHistory,
-} from '../../../client/experimental/react-hooks/index.ts'
+import { useAgreement } from '../../../client/experimental/react-hooks/index.ts'
 import { type Handle, identities } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail/index.ts'
 import * as hooks from '../../../client/react.ts'
@@ -76,7 +71,7 @@ function Failing() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('lobby')
   useAgreement(room)
-  useMailHistory('dm')
+  hooks.useFeed(room, 'chat')
 
   const results = [
     waypost,
@@ -144,36 +139,16 @@ function Member({ name }: Props) {
 function Team() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('vote-team')
-  const history = useMailHistory('dm')
   const notes = hooks.usePrivateDocument('notes', { suspend: false })
-  const handles = [waypost, room, history, useAgreement(room), notes]
+  const handles = [waypost, room, hooks.useFeed(notes, 'chat'), useAgreement(room), notes]
 
   const states = new Set(handles.map((handle) => handle?.state))
   return button([...states].join(), () => waypost.signOut({ discardUnsent: true }))
 }
 
-/** `name` is the user, who writes to `other`. A click opens their conversation and sends a file. */
-function Messenger({ name = '' }: Props) {
-  const other = name.startsWith('ada') ? name.replace('ada', 'bob') : name.replace('bob', 'ada')
-  const room = hooks.useRoom('team')
-  const people = [...hooks.usePeople(room).keys()].map((userId) => userId.slice(0, 3))
-
-  const [isOpen, setOpen] = useState(false)
-  const history = useMailHistory<{ file: Attachment }>('dm')
-  const [first] = useConversation(history, isOpen ? other : undefined)
-  const [url] = hooks.useAttachment(first?.content.file)
-  const sentFiles = hooks.usePrivateDocument('sent-files', { suspend: false })
-
-  const onClick = async () => {
-    setOpen(true)
-
-    const file = await sentFiles?.attach(new File(['a photo'], 'photo.png'))
-    return file && history?.send({ file }, { to: { userId: other } })
-  }
-
-  const file = url && first?.content.file.document ? first.content.file.name : 'no file'
-  const unread = history?.unread.get(other) ?? 0
-  return button(history ? `[${people}] ${unread} unread, ${file}` : '', onClick)
+function People() {
+  const people = hooks.usePeople(hooks.useRoom('team'))
+  return button(`[${[...people.keys()]}]`, () => {})
 }
 
 /** `name` is the attachment as JSON, so each render passes a new object to the hook. */
@@ -198,7 +173,7 @@ const COMPONENTS = {
   Login,
   Member,
   Team,
-  Messenger,
+  People,
 } satisfies Record<string, (props: Props) => ReactNode>
 
 function getClientOptions(component: keyof typeof COMPONENTS, name = '') {
@@ -207,7 +182,7 @@ function getClientOptions(component: keyof typeof COMPONENTS, name = '') {
       return { identity: { name, secret: () => fetch(`/secret/${name}`) } }
     case 'Devices':
     case 'Login':
-    case 'Messenger':
+    case 'People':
       return { token: () => fetch('/token'), identity: { name, secret: () => fetch('/secret') } }
     case 'Failing':
       return { auth: () => new Response(null, { status: 403 }) }

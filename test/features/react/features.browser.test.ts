@@ -1,6 +1,6 @@
 // Tests the hooks of the optional features in Chromium, with React's StrictMode enabled.
-// test/examples/workspace.build.test.ts covers mail, files, members and the lists of documents and
-// devices.
+// test/examples/workspace.build.test.ts covers files, members and the lists of documents and
+// devices, and team-chat.browser.test.ts covers feeds.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -182,7 +182,7 @@ describe('a component', () => {
     expect(await page.evaluate('waypost.signOut()')).toBeUndefined()
   })
 
-  it('gets no documents or mail once its client has signed out', async () => {
+  it('gets no documents or feeds once its client has signed out', async () => {
     const { page, render, shows } = await open()
     await render('Team', 'ada')
     await shows('online')
@@ -190,32 +190,27 @@ describe('a component', () => {
     await shows('closed,') // The second state is that of the handles which are undefined.
   })
 
-  it('lists people, shows a file in a conversation, and marks that as read', async () => {
+  it('lists the other people in a room, each of them once', async () => {
     const closed = await LocalEdge.start({ vars: CLOSED })
     onTestFinished(() => closed.stop())
 
-    async function openMessenger(userId: string) {
+    async function logIn(userId: string) {
       const app = await open(closed.url)
       const token = await createToken(TOKEN_SECRET, { userId })
       const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId })
       await app.page.route('**/token', (route) => route.fulfill({ body: token }))
       await app.page.route('**/secret', (route) => route.fulfill({ body: secret }))
-      await app.render('Messenger', userId)
+      await app.render('People', userId)
       return app
     }
 
-    const ada = await openMessenger('ada')
-    await ada.shows('[] 0 unread, no file')
-    const bob = await openMessenger('bob')
-    await bob.shows('[ada] 0 unread, no file')
-    const adaAgain = await openMessenger('ada')
-    await adaAgain.shows('[bob] 0 unread, no file')
-
-    await ada.page.click('button')
-    await ada.shows('[bob] 0 unread, photo.png')
-    await bob.shows('[ada] 1 unread, no file')
-    await bob.page.click('button')
-    await bob.shows('[ada] 0 unread, photo.png')
+    const ada = await logIn('ada')
+    await ada.shows('[]')
+    const bob = await logIn('bob')
+    await bob.shows('[ada]')
+    const adaAgain = await logIn('ada')
+    await adaAgain.shows('[bob]')
+    await bob.shows('[ada]')
   })
 
   it('reloads the devices after an outage, and signs a removed device out and in again', async () => {

@@ -16,6 +16,7 @@ function Lobby() {
     notes,
     useAgreement(waypost),
     hooks.useTopic('news'),
+    hooks.useFeed(room, 'chat'),
     hooks.useDocuments()[0],
     hooks.useDevices()[0],
     hooks.useContent(notes, (doc) => doc.toJSON()),
