@@ -78,6 +78,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     bob: (code) => [IN_ROOM, before('const ranges', code)],
   },
   documents: { note: LOGIN_NOTE, ...both((code) => [withLogin(code)]) },
+  feeds: { note: LOGIN_NOTE, ...both((code) => [withLogin(code)]) },
   editors: {
     note: 'The first run installs the editor. Type below either program.',
     ...both((code) => [code]),

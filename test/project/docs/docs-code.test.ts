@@ -89,7 +89,7 @@ function codeOf(page: string): [name: string, code: string][] {
 function withFilesAssembled(blocks: readonly [string, string][]): [name: string, code: string][] {
   const files = new Map<string, string>()
   const versions = blocks.map(([name, code]): [string, string] => {
-    const [, file, continued] = /^\/\/ (\w+\.ts)(, continued)?\n/.exec(code) ?? []
+    const [, file, continued] = /^\/\/ (\w+\.tsx?)(, continued)?\n/.exec(code) ?? []
     if (file === undefined) {
       return [name, code]
     }
@@ -213,8 +213,10 @@ it('type-checks every code example in the documentation against the client', () 
   expect(problemsApart(withFilesAssembled(blocks), [KNOWN])).toEqual([])
 })
 
-it('type-checks the games guide in strict mode', () => {
-  expect(problemsIn(codeOf('docs/guides/games.md'), [KNOWN], { strict: true })).toEqual([])
+it('type-checks the games guide and the team chat in strict mode', () => {
+  const chat = codeOf('docs/guides/feeds.md').filter(([, code]) => code.startsWith('// chat.tsx'))
+  const blocks = [...codeOf('docs/guides/games.md'), ...withFilesAssembled(chat)]
+  expect(problemsIn(blocks, [KNOWN], { strict: true })).toEqual([])
 })
 
 it('states the output of every sample that a test runs, and of no other', () => {

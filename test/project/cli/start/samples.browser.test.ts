@@ -23,6 +23,7 @@ const OUTPUTS: Readonly<Record<string, RegExp>> = {
   private: /need 9 hops and 20 users/,
   compute: /78498 primes/,
   documents: /"Ship it","Ship it".*"Ship it","Ship it"/s,
+  feeds: /bob: Good morning.*ada: Good morning/s,
   editors: /Typed by Ada.*Typed by Ada/s,
   react: /With you: Bob.*With you: Ada/s,
   files: /photo.jpg a photo/,
