@@ -126,6 +126,7 @@ export {
   storageBelow,
   type StorageEntry,
   UNSENT_EDITS_FOLDER,
+  UNSENT_POSTS_FOLDER,
   withLock,
 } from '../core/identity/storage.ts'
 export { TabLock } from '../core/identity/tab-lock.ts'

@@ -19,6 +19,7 @@ import {
   type Storage,
   storageOfFeature,
   UNSENT_EDITS_FOLDER,
+  UNSENT_POSTS_FOLDER,
 } from './storage.ts'
 import { type IdentityLocation, readIdentity, withUnlocked } from './stored-identity.ts'
 
@@ -186,8 +187,10 @@ async function describeUnsentWork(
     ? await hooks.describeUnsentMail(getStorage)
     : await describeLeftoverMail(getStorage('mail'))
   const uploads = await describeQueuedFiles(getStorage('attachments'))
+  const { length: postCount } = await getStorage('documents').list(UNSENT_POSTS_FOLDER)
+  const posts = postCount > 0 ? plural(postCount, 'post') : undefined
 
-  return [...edits, mail, ...uploads].filter((phrase) => phrase !== undefined)
+  return [...edits, posts, mail, ...uploads].filter((phrase) => phrase !== undefined)
 }
 
 async function describeUnsentEdits(getStorage: (feature: string) => Storage): Promise<string[]> {

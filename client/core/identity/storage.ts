@@ -168,6 +168,8 @@ export const UNSENT_EDITS_FOLDER = 'pending/'
 export const MAIL_HISTORIES_FOLDER = 'history/'
 /** In `mail`: the content of each outgoing message, until it is confirmed. */
 export const OUTGOING_MAIL_FOLDER = 'plaintext/'
+/** In `documents`, followed by a document's id: the pending posts of its feeds. */
+export const UNSENT_POSTS_FOLDER = 'posts/'
 /** In `attachments`, followed by a document's id: each attached file that waits for its upload. */
 export const QUEUED_FILES_FOLDER = 'attached/'
 

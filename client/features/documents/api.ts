@@ -215,7 +215,7 @@ export interface SharedDocument extends Handle {
    */
   restore(version: DocumentVersion, options?: CallOptions): Promise<void>
   /**
-   * Drops the edits that the edge has not stored, and detaches the files that still wait. A `Y.Doc`
+   * Drops the edits and posts that the edge lacks, and detaches the files that wait. A `Y.Doc`
    * cannot forget an edit, so the document's handles close with the error `discarded`, in all tabs,
    * and you open it again. It also works before the document is ready, and after the member has
    * been removed, until you call `close()`.

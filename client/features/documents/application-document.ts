@@ -129,6 +129,7 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
 const documentsByDoc = new WeakMap<Doc, ApplicationDocument>()
 
 export class ApplicationDocument {
+  readonly waypost: Waypost
   readonly target: DocumentTarget
   readonly resource: Resource<PrivateDocumentEvents>
   readonly local: LocalDocument
@@ -147,7 +148,6 @@ export class ApplicationDocument {
   /** Rejects if we end before we are admitted. */
   readonly whenAdmitted: Promise<Engine>
 
-  readonly #waypost: Waypost
   readonly #settings: DocumentSettings
 
   /** Ends the three steps. That may be later than the resource's end, for the sake of edits. */
@@ -177,7 +177,7 @@ export class ApplicationDocument {
     this.target = target
     this.resource = resource
     this.local = new LocalDocument(settings.doc)
-    this.#waypost = waypost
+    this.waypost = waypost
     this.#settings = settings
     this.#reported = this.#reportedFields
 
@@ -306,7 +306,7 @@ export class ApplicationDocument {
   async #start(predecessor: Promise<unknown> | undefined): Promise<() => Promise<Engine>> {
     const { local, resource } = this
     const { signal } = this.#givingUp
-    const waypost = this.#waypost
+    const waypost = this.waypost
 
     const clientReady = this.#followClient(signal)
     clientReady.catch(() => {}) // It is awaited below, unless we have ended by then.
@@ -372,7 +372,7 @@ export class ApplicationDocument {
       ])
       hasCode = true
 
-      const documents = engineCode.getOpenDocuments(this.#waypost)
+      const documents = engineCode.getOpenDocuments(this.waypost)
       return { documents, memberCode, found: await documents.find(this.target) }
     }
 
@@ -402,10 +402,10 @@ export class ApplicationDocument {
   #followClient(signal: AbortSignal): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
 
-    getOpenHandle(this.#waypost, 'openDocument').follow(signal, ({ state, error, isReady }) => {
+    getOpenHandle(this.waypost, 'openDocument').follow(signal, ({ state, error, isReady }) => {
       if (state === 'closed') {
         void this.resource.end(error)
-        reject(this.#waypost.signal.reason)
+        reject(this.waypost.signal.reason)
       } else if (isReady) {
         resolve()
       } else {
@@ -427,13 +427,13 @@ export class ApplicationDocument {
    */
   async #loadEarly(): Promise<void> {
     const { target, local } = this
-    const opening = openEarlyStorage(this.#waypost, 'documents')
+    const opening = openEarlyStorage(this.waypost, 'documents')
     const reading = opening.then((early) => early && this.#read(early)).catch(ignoreStorageFailure)
 
     // Starting the client blocks the page's thread, so a quick read goes first. The read is slow
     // only with a guessable password, whose key must be derived again on every page load.
     if (target.password === undefined || isUnguessable(target.password)) {
-      delayClientUntil(this.#waypost, reading)
+      delayClientUntil(this.waypost, reading)
     }
 
     const [early, stored] = await Promise.all([opening, reading])
@@ -463,7 +463,7 @@ export class ApplicationDocument {
   }
 
   async #read({ storage, storageOf, suite, identityId, network }: EarlyStorage) {
-    const seed = await derivePasswordSeed(this.#waypost, network, this.target)
+    const seed = await derivePasswordSeed(this.waypost, network, this.target)
     const id = await storage.get(await toShortcutKey(suite.hash, identityId, this.target, seed))
 
     const store: DocumentStore = {
@@ -515,13 +515,13 @@ export class ApplicationDocument {
     if (local.hasEditsAtRisk && !wasRefusedAsDiverged) {
       this.#loss = this.#describeLoss(error)
     } else {
-      getApplicationDocuments(this.#waypost).delete(this)
+      getApplicationDocuments(this.waypost).delete(this)
     }
   }
 
   /** If the client closes or the code fails, the edits wait on the device for the next page. */
   async #sendInBackground(): Promise<void> {
-    const waypost = this.#waypost
+    const waypost = this.waypost
     const client = getClientEarly(waypost, 'openDocument')
 
     try {
@@ -553,7 +553,7 @@ export class ApplicationDocument {
   /** Returns the error for the edits that closing has lost, the first time that it is called. */
   takeLoss(): WaypostError | undefined {
     const isUnreported =
-      this.#loss !== undefined && getApplicationDocuments(this.#waypost).delete(this)
+      this.#loss !== undefined && getApplicationDocuments(this.waypost).delete(this)
     return isUnreported ? this.#loss : undefined
   }
 
@@ -565,7 +565,7 @@ export class ApplicationDocument {
     const { copy, hasUnsentEdits } = this.local
 
     if (hasUnsentEdits && !copy.store?.isPersistent) {
-      for (const other of getApplicationDocuments(this.#waypost)) {
+      for (const other of getApplicationDocuments(this.waypost)) {
         if (other.local.copy.id === copy.id) {
           other.takeLoss()
         }

@@ -239,7 +239,8 @@ export class LocalDocument implements ContentView {
 
     return this.#giveUpEdits(async () => {
       if (store !== undefined && id !== undefined) {
-        const stored = await store.storage.list(`${FOLDERS.pending}${id}/`)
+        const folders = [`${FOLDERS.pending}${id}/`, `${FOLDERS.posts}${id}/`]
+        const stored = await store.storage.listTogether(folders)
         await store.storage.commit(new Map(stored.map(([key]) => [key, undefined])))
         await discardFiles?.()
         this.tellTabs('discarded')

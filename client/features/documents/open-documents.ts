@@ -70,6 +70,9 @@ export class OpenDocuments {
   /** Resolves when the erasures of deleted documents that have begun so far are over. */
   erasing: Promise<unknown> = Promise.resolve()
 
+  /** Set once a feed has been opened. `findStranded` resolves to the ids of documents. */
+  posts: { findStranded(): Promise<string[]>; send(replica: Replica): Promise<void> } | undefined
+
   #usesBackgroundSync = false
   #workTimer: ReturnType<typeof setInterval> | undefined
 
@@ -425,7 +428,8 @@ export class OpenDocuments {
       ...files.filter(([key]) => !uploadingIds.includes(documentIdInKey(key))),
     ]
 
-    return new Set(stranded.map(([key]) => documentIdInKey(key)))
+    const idsWithPosts = (await this.posts?.findStranded()) ?? []
+    return new Set([...stranded.map(([key]) => documentIdInKey(key)), ...idsWithPosts])
   }
 }
 

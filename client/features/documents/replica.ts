@@ -91,6 +91,9 @@ export class Replica {
   /** Undefined until the document has files that wait on this device, or `loadFiles` is called. */
   files: QueuedFiles | undefined
 
+  /** Set once a feed uses this document. */
+  onFeedNews: ((payload: Uint8Array) => void) | undefined
+
   /** True while the application waits for its own deletion of the document. */
   isDeleting = false
 
@@ -250,6 +253,8 @@ export class Replica {
           this.dispatch({ kind: 'frame', frame })
         } else if (frame.kind === 'share' && shares !== undefined) {
           shares.onShare(frame.payload)
+        } else if (frame.kind === 'feedNews') {
+          this.onFeedNews?.(frame.payload)
         } else {
           this.live.receive(frame)
         }

@@ -4,6 +4,7 @@
 // only 10 ms of CPU time on the Free plan. That work is done in a Durable Object (member/).
 
 import { type AttachmentCalls, attachmentCalls } from './attachment-calls.ts'
+import { type FeedCalls, feedCalls } from './feed-calls.ts'
 import { type LoginAccess, type LoginCalls, loginCalls } from './logins.ts'
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
@@ -13,11 +14,17 @@ export { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 export type { DocumentChange } from '../../../protocol/features/documents/crypto/webhook.ts'
 export { type Access, createIdentitySecret, createToken } from '../../core/login/create-token.ts'
 export type { ListedAttachment } from './attachment-calls.ts'
+export type { BackendPost } from './feed-calls.ts'
 export type { BackendSendOptions, BackendVersionOptions, OnlineUser } from './member-calls.ts'
 export type { BackendOptions, LoginAccess }
 
 /** Your server's access to its edge. */
-export interface Backend extends LoginCalls, MemberCalls, AttachmentCalls, WebhookCalls {}
+export interface Backend
+  extends LoginCalls,
+    MemberCalls,
+    FeedCalls,
+    AttachmentCalls,
+    WebhookCalls {}
 
 /**
  * Returns your server's access to its edge. It opens nothing, so you can call it in each request.
@@ -37,6 +44,7 @@ export function createBackend(env: unknown, options: BackendOptions = {}): Backe
   return {
     ...loginCalls(transport, env),
     ...memberCalls(transport, env),
+    ...feedCalls(transport),
     ...attachmentCalls(transport),
     ...webhookCalls(env),
   }

@@ -25,7 +25,7 @@ import { isOutage, logProblem, type Transport } from './transport.ts'
 /** Who is logged in, and what that user may do. Omitting a list allows everything. */
 export interface LoginAccess
   extends LoginClaims,
-    Pick<Access, 'rooms' | 'documents' | 'readOnly' | 'rights' | 'expiresAt'> {
+    Pick<Access, 'rooms' | 'documents' | 'readOnly' | 'moderates' | 'rights' | 'expiresAt'> {
   /** The user's id in your application. It must never be given to another person. */
   readonly userId: string
   /**

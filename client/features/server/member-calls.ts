@@ -172,7 +172,7 @@ async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise
   return server.transport.runJob('sendToUser', mail)
 }
 
-function checkRoomName(room: string): void {
+export function checkRoomName(room: string): void {
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
     throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
   }

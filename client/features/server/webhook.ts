@@ -10,7 +10,7 @@ import {
 } from '../../../protocol/features/documents/crypto/webhook.ts'
 import { isOutage, logProblem, requireTokenSecret } from './transport.ts'
 
-/** The edge's requests are much smaller, because they contain only two names. */
+/** The edge's requests are smaller, because they contain only a bounded number of names. */
 const REQUEST_BYTES_MAX = 4_096
 
 const REFUSALS = {
@@ -22,8 +22,8 @@ const REFUSALS = {
 export interface WebhookCalls {
   /**
    * Returns the handler for the route that the edge's setting `DOCUMENT_WEBHOOK_URL` names. It
-   * calls the listener at least once after a room's document has changed, and at most once in ten
-   * seconds for each document. It does so for all networks.
+   * calls the listener at least once after a room's document or one of its feeds has changed, and
+   * at most once in ten seconds for each document. It does so for all networks.
    *
    * If the listener throws or takes more than 30 seconds, the edge calls again later. A request
    * without the edge's signature gets status 401.

@@ -14,6 +14,10 @@ const PREFIX = 'attachment/'
  * lives. Once it is erased, it would otherwise look like a file that has yet to be uploaded.
  */
 const FORMER_PREFIX = 'former-attachment/'
+/** The value of a listed attachment that belongs to a post. Any other has the value `true`. */
+const CLAIMED = 'post'
+/** The attachments of posts that are gone, until the alarm has detached them. */
+const RELEASED_PREFIX = 'released-attachment/'
 /** Attachments that one alarm deletes, which keeps it within the Free plan's 50 subrequests. */
 const DELETE_BATCH = 40
 
@@ -71,13 +75,42 @@ export class AttachmentList {
 
   /**
    * Unlists an attachment and lets it expire. It can be adopted again for as long as a deleted
-   * document can be restored.
+   * document can be restored. Resolves to false, and does nothing, if it belongs to a post.
    */
-  detach(id: string): Promise<void> {
+  detach(id: string): Promise<boolean> {
     return this.#changes.run(async () => {
+      const { kv } = this.#ctx.storage
+      if (kv.get(PREFIX + id) === CLAIMED && kv.get(RELEASED_PREFIX + id) === undefined) {
+        return false
+      }
+
       await this.#attachment(id).hideAndExpire(UNDELETE_PERIOD_MS)
       this.#unlist(id)
+      kv.delete(RELEASED_PREFIX + id)
+      return true
     })
+  }
+
+  /** A file belongs to the first post that names it, so nobody else's post can take it along. */
+  mayClaim(id: string): boolean {
+    return this.#ctx.storage.kv.get(PREFIX + id) === true
+  }
+
+  claim(ids: readonly string[]): void {
+    for (const id of ids) {
+      this.#ctx.storage.kv.put(PREFIX + id, CLAIMED)
+    }
+  }
+
+  release(ids: readonly string[]): void {
+    for (const id of ids) {
+      this.#ctx.storage.kv.put(RELEASED_PREFIX + id, true)
+    }
+  }
+
+  /** The next files that the alarm should detach. */
+  get releasedIds(): string[] {
+    return this.#firstIds(DELETE_BATCH, RELEASED_PREFIX)
   }
 
   async delete(id: string): Promise<void> {
@@ -108,9 +141,9 @@ export class AttachmentList {
     }
   }
 
-  #firstIds(limit: number): string[] {
-    const entries = this.#ctx.storage.kv.list({ prefix: PREFIX, limit })
-    return Array.from(entries, ([key]) => key.slice(PREFIX.length))
+  #firstIds(limit: number, prefix = PREFIX): string[] {
+    const entries = this.#ctx.storage.kv.list({ prefix, limit })
+    return Array.from(entries, ([key]) => key.slice(prefix.length))
   }
 
   #attachment(id: string) {

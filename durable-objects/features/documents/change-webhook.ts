@@ -75,12 +75,22 @@ class ChangeWebhook {
 
   /** Call this as soon as an entry is stored, so that both writes are committed together. */
   recordEntry(client: LogClient, entry: LogEntry, acl: DocumentAcl): void {
-    const { ctx, payments, secret } = this.#options
     const change = describeChange(client, entry, acl)
-    if (change === undefined) {
-      return
+    if (change !== undefined) {
+      this.#record(client, change)
     }
+  }
 
+  /** Like `recordEntry`, and with the same rule for which documents the server can open. */
+  recordPost(client: LogClient, feed: string, acl: DocumentAcl): void {
+    const isByServer = isServerUser(client.sender())
+    if (isByServer || acl.slots[client.record.slot as number]?.isGroup) {
+      this.#record(client, { isByServer, isDeleted: false, feeds: [feed] })
+    }
+  }
+
+  #record(client: LogClient, change: Change): void {
+    const { ctx, payments, secret } = this.#options
     if (!secret) {
       logFailure(PROBLEM, 'the edge has no TOKEN_SECRET to sign it with')
       return

@@ -46,6 +46,11 @@ export interface Access {
    */
   readonly readOnly?: readonly string[] | undefined
   /**
+   * The rooms in whose feeds the user may delete anyone's posts, as names or prefixes. By default
+   * there are none.
+   */
+  readonly moderates?: readonly string[] | undefined
+  /**
    * What the user may do: `join` rooms, `send` in them, share a `presence`, use `mail`, and use the
    * `dht`. By default, all of these.
    */
@@ -112,6 +117,7 @@ const FIELDS = new Map<string, FieldRule>([
   ['rooms', STRING_LIST],
   ['documents', STRING_LIST],
   ['readOnly', STRING_LIST],
+  ['moderates', STRING_LIST],
   ['rights', RIGHTS_LIST],
   ['mayReplaceIdentity', { expected: 'a boolean', isValid: (value) => typeof value === 'boolean' }],
   ['expiresAt', DATE],

@@ -7,7 +7,14 @@
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
 import { DENIED } from '../wire/frame-registry.ts'
-import { type Access, type AccessNeed, isReadOnly, type Right, userJson } from './access.ts'
+import {
+  type Access,
+  type AccessNeed,
+  isReadOnly,
+  matches,
+  type Right,
+  userJson,
+} from './access.ts'
 import type { TokenInfo } from './revocation.ts'
 
 export const ACCESS_LEASE_MS = integer(
@@ -29,6 +36,8 @@ export interface Lease {
   /** The user's id and claims, as JSON. */
   readonly user: string
   readonly lifetimeMs: number
+  /** Set if the user's access `moderates` the room. */
+  readonly isModerator?: boolean
   /**
    * Identifies the user's token, so that revoking it ends the lease. The Worker adds it to the
    * result of `createLease`, unless the token cannot be revoked, as that of a guest cannot.
@@ -75,7 +84,11 @@ export function createLease(
   const isInternalRoom = requested.room === undefined
   const user = userJson(isInternalRoom ? {} : access)
 
-  return { peer, denied: deniedBits(access, requested), user, lifetimeMs }
+  const isModerator =
+    requested.room !== undefined && matches(access.moderates ?? [], requested.room)
+  const denied = deniedBits(access, requested)
+
+  return { peer, denied, user, lifetimeMs, ...(isModerator && { isModerator }) }
 }
 
 function deniedBits(access: Access, requested: AccessNeed): number {

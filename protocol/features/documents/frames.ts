@@ -52,6 +52,10 @@ const TYPES = {
   readVersion: 0x87,
   /** Its `result` follows the pages of all entries that have been stored so far. */
   barrier: 0x8a,
+  /** Payload: a `FeedRead` (feeds/posts.ts). It returns a page of posts. */
+  readFeed: 0x8b,
+  /** Payload: a `FeedWrite`. It returns a `WriteOutcome`. */
+  writeFeed: 0x8c,
 
   // Relayed between clients. The edge sets the number to the address of the sender's socket.
 
@@ -91,6 +95,8 @@ const TYPES = {
   muted: 0x98,
   /** Follows anybody's `sweep`. Number: for how many milliseconds another would find nothing. */
   swept: 0x99,
+  /** Payload: a `FeedNews`, for a socket that has read a feed. It precedes the write's `result`. */
+  feedNews: 0x9a,
 } as const
 
 /**

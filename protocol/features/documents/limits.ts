@@ -13,6 +13,10 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
   'Time in milliseconds after which an edge without logins deletes an unused document. Devices renew their documents at least every 90 days, and upload a deleted one again. 0 disables deletion',
   { default: 270 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
 )
+export const FEED_RETENTION_MS = /* @__PURE__ */ integer(
+  'Time in milliseconds for which the posts of all feeds are kept, with their files. It also applies to existing posts, once their document is next opened. 0 keeps them for as long as their document',
+  { default: 0, min: 0, max: 3_650 * DAY_MS },
+)
 
 // ---- fixed limits -------------------------------------------------------------------------------
 

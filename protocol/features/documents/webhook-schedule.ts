@@ -19,8 +19,10 @@ import type { DocumentChange } from './crypto/webhook.ts'
 const WEBHOOK_INTERVAL_MS = 10 * SECOND_MS
 /** Each attempt writes two rows, so a receiver that stays down costs 48 a day for each document. */
 const RETRY_MS_MAX = HOUR_MS
+/** Keeps a call within the 4 KiB that its receiver accepts. Further feeds set `hasMoreFeeds`. */
+const NAMED_FEEDS_MAX = 32
 
-export type Change = Pick<DocumentChange, 'isByServer' | 'isDeleted'>
+export type Change = Omit<DocumentChange, 'room' | 'network'>
 
 export interface WebhookState {
   /** Sums up the changes that the receiver has not confirmed. */
@@ -83,7 +85,10 @@ export class WebhookSchedule implements Machine<WebhookInput, WebhookEffect> {
     const { unconfirmed: before, attempts } = this.#state
     const unconfirmed = combine(before, change)
     const isSameNews =
-      unconfirmed.isByServer === before?.isByServer && unconfirmed.isDeleted === before.isDeleted
+      unconfirmed.isByServer === before?.isByServer &&
+      unconfirmed.isDeleted === before.isDeleted &&
+      unconfirmed.feeds?.length === before.feeds?.length &&
+      unconfirmed.hasMoreFeeds === before.hasMoreFeeds
     if (isSameNews && attempts === 0) {
       return []
     }
@@ -112,5 +117,13 @@ export class WebhookSchedule implements Machine<WebhookInput, WebhookEffect> {
 
 function combine(earlier: Change | undefined, later: Change): Change {
   const isByServer = later.isByServer && (earlier?.isByServer ?? true)
-  return { isByServer, isDeleted: later.isDeleted }
+  const feeds = [...new Set([...(earlier?.feeds ?? []), ...(later.feeds ?? [])])]
+  const hasMoreFeeds = earlier?.hasMoreFeeds || feeds.length > NAMED_FEEDS_MAX
+
+  return {
+    isByServer,
+    isDeleted: later.isDeleted,
+    ...(feeds.length > 0 && { feeds: feeds.slice(0, NAMED_FEEDS_MAX) }),
+    ...(hasMoreFeeds && { hasMoreFeeds }),
+  }
 }

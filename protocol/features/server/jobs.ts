@@ -7,6 +7,7 @@ import { type ErrorCode, type ErrorReason, WaypostError } from '../../core/base/
 import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { Payer } from '../../core/edge/allowance/payer.ts'
+import type { FeedRead, OpenedPage } from '../documents/feeds/posts.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
 import type { CheckpointRequest, DocumentLog } from '../documents/room-log.ts'
 import type { RevocationCause } from './key-holders.ts'
@@ -33,6 +34,10 @@ export interface Jobs {
   undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
+  post(input: RoomFeed & { readonly body: Uint8Array }): { id: string; number: number }
+  /** Returns decrypted bodies, which the caller decodes. */
+  readPosts(input: RoomFeed & FeedRead): OpenedPage
+  deletePost(input: RoomFeed & { readonly tag: string; readonly number: number }): void
   /** Returns the key of a room's document. */
   grantRoomKey(input: RoomKeyGrant): RoomKey
   /** Rotates the keys that the user has, except for those that `keep` still allows. */
@@ -51,6 +56,11 @@ export interface Jobs {
   sendToUser(input: Message & { readonly userId: string }): string
   /** Returns the message's id. */
   sendToRoom(input: Message & { readonly room: string }): string
+}
+
+interface RoomFeed {
+  readonly room: string
+  readonly feed: string
 }
 
 interface DocumentAt {

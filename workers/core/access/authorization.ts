@@ -317,7 +317,7 @@ export async function verifyToken(
 
 /** Returns the access that a verified token grants, or a denial if its claims are invalid. */
 function toAccess(payload: JWTPayload): Access | Denial {
-  const { sub: userId, claims, network, rooms, documents, readOnly, rights } = payload
+  const { sub: userId, claims, network, rooms, documents, readOnly, moderates, rights } = payload
   const access = {
     userId,
     loggedInAt: toDate(payload.loggedInAt),
@@ -326,6 +326,7 @@ function toAccess(payload: JWTPayload): Access | Denial {
     rooms,
     documents,
     readOnly,
+    moderates,
     rights,
     mayReplaceIdentity: payload.mayReplaceIdentity,
     expiresAt: new Date(Number(payload.exp) * 1_000),

@@ -126,7 +126,14 @@ export const attachmentRoutes: Routes = {
       }
 
       const id = attachmentId(c)
-      await log.detachAttachment(id)
+      if (!(await log.detachAttachment(id))) {
+        return refuse(
+          c,
+          403,
+          'not-allowed',
+          'the attachment belongs to a post; delete that instead',
+        )
+      }
 
       // A used-up allowance must not keep a file queued, so others may then go on seeing
       // `not-uploaded`.

@@ -16,6 +16,7 @@ import {
 import {
   DOCUMENT_BYTES_MAX,
   DOCUMENT_IDLE_MS,
+  FEED_RETENTION_MS,
 } from '../../../protocol/features/documents/limits.ts'
 import { offeredJoin } from '../../../protocol/rooms/upgrade-headers.ts'
 import { hash } from '../../core/edge-keys.ts'
@@ -52,7 +53,7 @@ const DOCUMENT_WEBHOOK_URL = text<string>(
 export const documents: EdgeFeature = {
   name: 'documents',
   objects: { DOCUMENT_LOGS: 'DocumentLog' },
-  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS, DOCUMENT_WEBHOOK_URL },
+  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS, DOCUMENT_WEBHOOK_URL, FEED_RETENTION_MS },
   routes: {
     ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',

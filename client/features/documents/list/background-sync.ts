@@ -205,7 +205,13 @@ async function syncListedDocument(
     }
     const replica = await documents.load(access, { schema: item.schema })
     const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
-    const verdict = await runSync(documents, replica, limits, async () => judgeSync(replica))
+    const verdict = await runSync(documents, replica, limits, async () => {
+      if (replica.status.isSynced) {
+        await replica.runCall('sending posts', async () => documents.posts?.send(replica))
+      }
+
+      return judgeSync(replica)
+    })
 
     if (replica.local.copy.failure !== undefined) {
       return 'storage-failed'

@@ -233,7 +233,7 @@ export class LogConnection {
     }
   }
 
-  async #request(frame: Uint8Array, expectsPage?: boolean): Promise<Response> {
+  async request(frame: Uint8Array, expectsPage?: boolean): Promise<Response> {
     this.#throwIfClosed()
 
     const request = Promise.withResolvers<Response>()
@@ -252,7 +252,7 @@ export class LogConnection {
 
   /** Resolves once everything that the edge had sent before this call has arrived. */
   roundTrip(): Promise<unknown> {
-    return this.#request(documentFrame('barrier'))
+    return this.request(documentFrame('barrier'))
   }
 
   // ---- writing ----------------------------------------------------------------------------------
@@ -313,7 +313,7 @@ export class LogConnection {
     { firstUnreadSeq = 0, isWanted = (): boolean => true } = {},
   ): Promise<Answer> {
     const request = async (frame: Uint8Array) =>
-      isWanted() ? (await this.#request(frame)).result : 'stale'
+      isWanted() ? (await this.request(frame)).result : 'stale'
     const appendFrame = documentFrame('append', firstUnreadSeq, encodeLogEntry(entry))
 
     const result = await request(appendFrame)
@@ -334,7 +334,7 @@ export class LogConnection {
 
   async appendRun(run: readonly LogEntry[]): Promise<Answer> {
     const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
-    return (await this.#request(documentFrame('appendRun', 0, payload))).result
+    return (await this.request(documentFrame('appendRun', 0, payload))).result
   }
 
   // ---- reading ----------------------------------------------------------------------------------
@@ -421,7 +421,7 @@ export class LogConnection {
 
   async #requestVersionPage(dateMs: number, afterSeq: number): Promise<VersionPage> {
     const frame = documentFrame('readVersion', afterSeq, encode(u64, dateMs))
-    const { result, payload } = await this.#request(frame, true)
+    const { result, payload } = await this.request(frame, true)
 
     // The edge has no other reason to refuse this request.
     if (result !== 'ok') {
@@ -495,7 +495,7 @@ export class LogConnection {
     const fetchParts = async () => {
       for (let index = nextIndex++; index < partCount; index = nextIndex++) {
         const frame = documentFrame(kind, seq, new Writer().u32(index).done())
-        const { result, payload } = await this.#request(frame, true)
+        const { result, payload } = await this.request(frame, true)
 
         // A checkpoint has replaced the blob.
         if (result !== 'ok') {

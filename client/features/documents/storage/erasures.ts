@@ -38,7 +38,13 @@ async function erase(replica: Replica, { keepsWork }: { keepsWork: boolean }): P
     await (await replica.loadFiles()).deleteAll()
   }
 
-  const folders = [FOLDERS.log, FOLDERS.acl, ...(keepsWork ? [] : [FOLDERS.pending])]
+  const folders = [
+    FOLDERS.log,
+    FOLDERS.acl,
+    FOLDERS.feeds,
+    FOLDERS.posts,
+    ...(keepsWork ? [] : [FOLDERS.pending]),
+  ]
   const entries = await storage.listTogether(folders.map((folder) => `${folder}${id}/`))
   const shortcuts = (await storage.list(FOLDERS.shortcut)).filter(([, to]) =>
     equalBytes(to, utf8(id)),

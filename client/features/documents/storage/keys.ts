@@ -11,6 +11,7 @@ import {
   QUEUED_FILES_FOLDER,
   requireSubtle,
   UNSENT_EDITS_FOLDER,
+  UNSENT_POSTS_FOLDER,
   type Waypost,
 } from '../../../host/index.ts'
 import type { DocumentTarget } from '../document-url.ts'
@@ -21,6 +22,10 @@ const BY_DOCUMENT_ID = {
   log: 'log/',
 
   pending: UNSENT_EDITS_FOLDER,
+  posts: UNSENT_POSTS_FOLDER,
+
+  /** The newest page of each feed. */
+  feeds: 'feeds/',
 
   /** The entries by their index, and under `confirmed` the hash of the newest confirmed one. */
   acl: 'roster/',

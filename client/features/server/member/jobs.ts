@@ -3,6 +3,7 @@
 import { PRIORITIES } from '../../../../protocol/core/base/containers/priority-queue.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { CHANNEL_NAME_LENGTH_MAX } from '../../../../protocol/core/channels/messages.ts'
+import { NEWEST, postId } from '../../../../protocol/features/documents/feeds/posts.ts'
 import type { BackendHost } from '../../../../protocol/features/server/backend-host.ts'
 import {
   DOCUMENT_LOG_BYTES_MAX,
@@ -20,6 +21,7 @@ import {
   oncePer,
   wallClockMs,
 } from '../../../host/index.ts'
+import { createDraft, type Draft, type FeedRequests } from '../../documents/feeds/requests.ts'
 import { enrolFromSecrets } from '../add-users.ts'
 import { Transport } from '../transport.ts'
 import { RoomKeys } from './room-keys.ts'
@@ -61,6 +63,14 @@ export const JOBS: Implementations = {
     withLog(context, room, (log) => log.compact(request, update)),
   deleteDocument,
   undeleteDocument,
+
+  post,
+  readPosts: (context, { room, ...read }) =>
+    withLog(context, room, (log) => log.withFeeds('readPosts', (feeds) => feeds.read(read))),
+  deletePost: (context, { room, feed, ...target }) =>
+    withLog(context, room, (log) =>
+      log.withFeeds('deletePost', (feeds) => feeds.delete(feed, target)),
+    ),
 
   grantRoomKey: (context, request) => getRoomKeys(context).grant(request),
   revokeAllRoomKeys: (context, { userId, cause, keep }) =>
@@ -195,6 +205,26 @@ export function deleteDocument(
 ): Promise<void> {
   const remove = () => withLog(context, room, (log) => log.delete())
   return getRoomKeys(context).stopGrantsAndDelete(room, remove).catch(throwUnlessDeleted)
+}
+
+/** The draft outlives a lost connection, so the edge recognises the repeat. */
+function post(context: JobContext, { room, feed, body }: JobInput<'post'>) {
+  let draft: Draft | undefined
+
+  const send = async (feeds: FeedRequests) => {
+    const { count, self } = await feeds.read({ feed, before: NEWEST, limit: 0 })
+    draft ??= createDraft({ feed, body, fileIds: [], anchor: count })
+
+    let outcome = await feeds.post(draft)
+    while (outcome.kind === 'behind') {
+      draft = { ...draft, anchor: outcome.count }
+      outcome = await feeds.post(draft)
+    }
+
+    return { id: postId({ tag: draft.tag, author: self }), number: outcome.number }
+  }
+
+  return withLog(context, room, (log) => log.withFeeds('post', send))
 }
 
 function withLog<Result>(

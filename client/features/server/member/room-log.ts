@@ -57,6 +57,7 @@ import {
   derivePrivateAccess,
   getDocumentEdge,
 } from '../../documents/access.ts'
+import { FeedRequests } from '../../documents/feeds/requests.ts'
 import {
   type LogConnection,
   type LogSocket,
@@ -317,6 +318,11 @@ export class RoomLog {
   get #position(): LogPosition {
     const { seq, digest } = this.#rows.at(-1) ?? LOG_START
     return { seq, digest }
+  }
+
+  /** The work is repeated if the connection ends, or if the keys change. */
+  withFeeds<Result>(what: string, work: (requests: FeedRequests) => Promise<Result>) {
+    return this.#call(what, (connection) => work(new FeedRequests(connection, this.#members)))
   }
 
   // ---- the ACL ----------------------------------------------------------------------------------

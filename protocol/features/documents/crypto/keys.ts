@@ -25,6 +25,7 @@ type KeyUse =
   | 'peer'
   | 'previous key'
   | `presence ${string}`
+  | `post ${string}`
 
 /** A presence is bound to its sender, so that it cannot be passed off as another peer's. */
 export const presenceUse = (senderId: string): KeyUse => `presence ${senderId}`

@@ -23,6 +23,10 @@ export interface DocumentChange {
   readonly isByServer: boolean
   /** True if your server has deleted the document, so that reading it would fail. */
   readonly isDeleted: boolean
+  /** The feeds in which posts were added, edited or deleted, if any. It has up to 32 names. */
+  readonly feeds?: readonly string[]
+  /** Set if more feeds have changed than `feeds` can name. */
+  readonly hasMoreFeeds?: boolean
 }
 
 export const SIGNATURE_HEADER = 'Waypost-Signature'

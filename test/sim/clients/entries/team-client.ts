@@ -13,6 +13,7 @@ export {
   derivePrivateAccess,
 } from '../../../../client/features/documents/access.ts'
 export { formatUrl, parseId, parseUrl } from '../../../../client/features/documents/document-url.ts'
+export { openFeed } from '../../../../client/features/documents/feeds/index.ts'
 export {
   dismissDocument,
   fields,

@@ -1,0 +1,329 @@
+// What all feeds of one open document share: its connection, and the outbox of pending posts.
+//
+// 1. A post is stored on the device before it is sent, and stays until the edge has answered.
+// 2. Posts are sent one at a time, oldest first, so they keep their order.
+// 3. Any tab may send any stored post at any time. The edge recognises a repeat by its anchor, so
+//    tabs need a lock only to move that.
+
+import { backoffMs, QUOTA_RETRY_MS } from '../../../../protocol/core/base/backoff.ts'
+import { hasErrorCode, type WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { tryDecode } from '../../../../protocol/core/base/formats/codec.ts'
+import { orAborted, SerialQueue, sleep } from '../../../../protocol/core/base/promises.ts'
+import {
+  ANCHOR_REACH,
+  describePost,
+  FEED_NEWS,
+  type FeedNews,
+  type OpenedPost,
+  postId,
+} from '../../../../protocol/features/documents/feeds/posts.ts'
+import { SyncFailure } from '../../../../protocol/features/documents/problems.ts'
+import { documentIdInKey, oncePer, withLock } from '../../../host/index.ts'
+import type { Attachment } from '../../attachments/index.ts'
+import { reportUncaught } from '../local-document.ts'
+import type { OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
+import { FOLDERS } from '../storage/keys.ts'
+import { type Draft, FeedRequests } from './requests.ts'
+
+const RETRY_MS = { first: 100, max: 10_000 } as const
+
+/** How an open feed hears from us. */
+export interface FeedView {
+  readonly name: string
+  onNews(news: FeedNews): void
+  /** Resolves once the view shows the current pending posts, and all news so far. */
+  onOutboxChange(): Promise<void>
+  /** Resolves to true if the application has been told. */
+  onRefused(post: OpenedPost, error: WaypostError): Promise<boolean>
+}
+
+interface Pending {
+  readonly key: string
+  readonly post: OpenedPost
+  draft: Draft
+  /** Set while a call of `post()` waits. It gets the post's number. */
+  caller?: PromiseWithResolvers<number> | undefined
+}
+
+export const getDocumentFeeds = oncePer((replica: Replica) => new DocumentFeeds(replica))
+
+/** Has the background sync send the posts of closed documents, from now on. */
+export const sendInBackground = oncePer((documents: OpenDocuments) => {
+  const { storage, report } = documents.host
+
+  const findStranded = async () => {
+    const sending = [...documents.replicas].filter((replica) => replica.onFeedNews)
+    const stored = await storage.list(FOLDERS.posts)
+    const isSent = (key: string) => sending.some((each) => getDocumentFeeds(each).pending.has(key))
+
+    return stored.filter(([key]) => !isSent(key)).map(([key]) => documentIdInKey(key))
+  }
+
+  documents.posts = { findStranded, send: (replica) => getDocumentFeeds(replica).flush() }
+
+  return findStranded()
+    .then(({ length }) => length > 0 && documents.syncInBackground({ hasUnsentWork: true }))
+    .catch(report.failure('sending posts'))
+})
+
+export class DocumentFeeds {
+  readonly replica: Replica
+  readonly views = new Set<FeedView>()
+  /** By their keys in the storage. */
+  readonly pending = new Map<string, Pending>()
+  /** Why the oldest pending post is held up, unless that is an outage. */
+  error: WaypostError | undefined
+  /** Called if the document closes with pending posts. */
+  onStranded = (): void => {}
+
+  readonly #folder: string
+  readonly #storageTurns = new SerialQueue()
+  readonly #runs = new SerialQueue()
+  #requests: FeedRequests | undefined
+
+  constructor(replica: Replica) {
+    this.replica = replica
+    this.#folder = `${FOLDERS.posts}${replica.id}/`
+
+    replica.signal.addEventListener('abort', () => this.pending.size > 0 && this.onStranded())
+    replica.onFeedNews = (payload) => {
+      const news = tryDecode(FEED_NEWS, payload)
+      for (const view of this.#viewsOf(news?.feed)) {
+        view.onNews(news as FeedNews)
+      }
+    }
+  }
+
+  // ---- the connection ---------------------------------------------------------------------------
+
+  /** Undefined while we are cut off. It is another object whenever news may have been missed. */
+  get requests(): FeedRequests | undefined {
+    const { status, connection, members } = this.replica
+
+    if (!status.isSynced || !connection?.isOpen || members.keys === undefined) {
+      this.#requests = undefined
+    } else if (
+      this.#requests?.connection !== connection ||
+      this.#requests.epochs !== members.epochs
+    ) {
+      this.#requests = new FeedRequests(connection, members)
+    }
+
+    return this.#requests
+  }
+
+  /** Repeats the work through outages and changes of the keys. */
+  async keepTrying<Result>(signal: AbortSignal, work: (requests: FeedRequests) => Promise<Result>) {
+    for (let attempt = 0; ; attempt++) {
+      await this.replica.until('the feed', () => this.requests, { timeoutMs: Infinity, signal })
+
+      try {
+        const { requests } = this
+        if (requests !== undefined) {
+          return await work(requests)
+        }
+      } catch (error) {
+        if (!(error instanceof SyncFailure)) {
+          throw error
+        }
+      }
+
+      await sleep(backoffMs(attempt, RETRY_MS.first, RETRY_MS.max, Math.random), signal)
+    }
+  }
+
+  // ---- the outbox -------------------------------------------------------------------------------
+
+  /** The oldest comes first. */
+  get queue(): Pending[] {
+    return [...this.pending.values()].sort((a, b) => this.#orderOf(a) - this.#orderOf(b))
+  }
+
+  #orderOf(pending: Pending | undefined): number {
+    return pending ? Number.parseInt(pending.key.slice(this.#folder.length), 10) : 0
+  }
+
+  /** Takes up the posts that other tabs, or earlier visits, have stored. */
+  load(): Promise<void> {
+    return this.#storageTurns.run(async () => {
+      for (const [key, bytes] of await this.replica.host.storage.list(this.#folder)) {
+        if (!this.pending.has(key)) {
+          this.#remember(key, decodeCbor(bytes)[0] as Draft)
+        }
+      }
+    })
+  }
+
+  /** Resolves once the edge has stored the post. The signal ends only the wait. */
+  async add(draft: Draft, signal: AbortSignal): Promise<{ id: string; number: number }> {
+    // The time orders the posts of different tabs, but the clock may have been set back.
+    const order = Math.max(Math.floor(draft.createdAtMs), this.#orderOf(this.queue.at(-1)) + 1)
+    const pending = this.#remember(`${this.#folder}${order}/${draft.tag}`, draft)
+    const caller = Promise.withResolvers<number>()
+    pending.caller = caller
+
+    void this.#storageTurns.run(() =>
+      this.#save(pending.key, draft).catch((error) => this.#giveUp(pending, error)),
+    )
+    this.send()
+
+    try {
+      return { id: postId(pending.post), number: await orAborted(caller.promise, signal) }
+    } finally {
+      pending.caller = undefined
+    }
+  }
+
+  /** Sends all stored posts, and keeps trying for as long as the document is open. */
+  send(): void {
+    const { signal, host } = this.replica
+    const isOpen = () => !signal.aborted && !host.signal.aborted
+
+    const run = async () => {
+      while (isOpen()) {
+        try {
+          return await this.#sendAll()
+        } catch (error) {
+          this.#setError(isOpen() ? (error as WaypostError) : undefined)
+          const pauseMs = hasErrorCode(error, 'quota') ? QUOTA_RETRY_MS : RETRY_MS.max
+          await sleep(pauseMs, signal).catch(() => {}) // The document has closed.
+        }
+      }
+    }
+
+    const isAnotherWaiting = this.#runs.size > 1
+    if (!isAnotherWaiting) {
+      void this.#runs.run(run)
+    }
+  }
+
+  /** Resolves once all stored posts have been sent or given up. */
+  flush(): Promise<void> {
+    return this.#runs.run(() => this.#sendAll())
+  }
+
+  async #sendAll(): Promise<void> {
+    const { signal } = this.replica
+
+    // After an outage, another tab may have older posts than ours.
+    await this.load()
+    if (this.pending.size > 0 && this.requests === undefined) {
+      await this.keepTrying(signal, () => this.load())
+    }
+
+    const stored = this.queue
+    await this.#storageTurns.run(() => {})
+
+    for (const pending of stored.filter(({ key }) => this.pending.has(key))) {
+      try {
+        const number = await this.keepTrying(signal, (requests) => this.#send(requests, pending))
+        await this.#storageTurns.run(() => this.#save(pending.key, undefined))
+        await this.#forget(pending)
+        pending.caller?.resolve(number)
+      } catch (error) {
+        if (!hasErrorCode(error, 'read-only') && !hasErrorCode(error, 'rejected')) {
+          throw error
+        }
+
+        await this.#storageTurns.run(() => this.#save(pending.key, undefined))
+        this.#giveUp(pending, error)
+      }
+
+      this.#setError(undefined)
+    }
+  }
+
+  async #send(requests: FeedRequests, pending: Pending): Promise<number> {
+    const { replica } = this
+    const { storage } = replica.host
+
+    // Whoever sees the post must be able to download its files.
+    if (pending.draft.fileIds.length > 0) {
+      await (await replica.loadFiles()).flush(replica.signal)
+    }
+
+    for (;;) {
+      const outcome = await requests.post(pending.draft)
+      if (outcome.kind === 'stored') {
+        return outcome.number
+      }
+
+      // All tabs must agree on the next anchor. If the post has left the storage, another tab has
+      // sent it under an anchor that we do not know, so we search onwards for it.
+      pending.draft = await withLock(storage, this.#folder, async () => {
+        const { key, draft } = pending
+        const bytes = await storage.get(key)
+        if (bytes === undefined) {
+          return { ...draft, anchor: Math.min(draft.anchor + ANCHOR_REACH, outcome.count) }
+        }
+
+        const stored = decodeCbor(bytes)[0] as Draft
+        if (stored.anchor !== draft.anchor) {
+          return stored
+        }
+
+        const moved = { ...stored, anchor: outcome.count }
+        await this.#save(key, moved)
+        return moved
+      })
+    }
+  }
+
+  #save(key: string, draft: Draft | undefined): Promise<void> {
+    return this.replica.host.storage.commit(new Map([[key, draft && encodeCbor([draft], 'post')]]))
+  }
+
+  #remember(key: string, draft: Draft): Pending {
+    const { id, userId = '' } = this.replica.host.waypost
+    const times = { postedAtMs: draft.createdAtMs, editedAtMs: 0 }
+    const pending = { key, draft, post: { ...draft, ...times, author: { id, userId }, number: 0 } }
+
+    this.pending.set(key, pending)
+    void this.#notify(draft.feed)
+    return pending
+  }
+
+  #forget({ key, draft }: Pending): Promise<unknown> {
+    this.pending.delete(key)
+    return this.#notify(draft.feed)
+  }
+
+  #giveUp(pending: Pending, error: WaypostError): void {
+    const { caller, draft, post } = pending
+    void this.#forget(pending).then(() => caller?.reject(error))
+    this.detach(describePost<Attachment>(post)?.attachments ?? [])
+
+    const telling = this.#viewsOf(draft.feed).map((view) => view.onRefused(post, error))
+    void Promise.all(telling).then((told) => caller || told.includes(true) || reportUncaught(error))
+  }
+
+  /** Deletes the files of a post that will not be stored. A reader cannot, so its files stay. */
+  detach(attachments: readonly Attachment[]): void {
+    const { loadFiles, host } = this.replica
+
+    for (const attachment of attachments) {
+      loadFiles()
+        .then((files) => files.detach(attachment))
+        .catch(host.report.failure("deleting a post's files"))
+    }
+  }
+
+  #setError(error: WaypostError | undefined): void {
+    if (error?.message !== this.error?.message) {
+      this.error = error
+      for (const view of this.views) {
+        void view.onOutboxChange()
+      }
+    }
+  }
+
+  #notify(feed: string): Promise<unknown> {
+    return Promise.all(this.#viewsOf(feed).map((view) => view.onOutboxChange()))
+  }
+
+  #viewsOf(feed: string | undefined): FeedView[] {
+    return [...this.views].filter(({ name }) => name === feed)
+  }
+}

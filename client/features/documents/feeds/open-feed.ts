@@ -1,0 +1,457 @@
+// What is behind one handle of a feed. It hosts a window (protocol/features/documents/feeds), shows
+// it together with the pending posts, and keeps its newest page on the device.
+//
+// Reads and news change the window one at a time, in the order in which they began.
+
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import {
+  copyValue,
+  encodeCbor,
+  tryDecodeCbor,
+} from '../../../../protocol/core/base/formats/cbor.ts'
+import { SerialQueue, withDeadline } from '../../../../protocol/core/base/promises.ts'
+import {
+  describePost,
+  encodeBody,
+  type FeedNews,
+  isSameAuthor,
+  type OpenedPage,
+  type OpenedPost,
+  POST_FILES_MAX,
+  postId,
+} from '../../../../protocol/features/documents/feeds/posts.ts'
+import {
+  applyNews,
+  type FeedWindow,
+  type Reading,
+  readNewest,
+  readOlder,
+} from '../../../../protocol/features/documents/feeds/window.ts'
+import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type Resource,
+  runSchema,
+  type Schema,
+  wallClockMs,
+  within,
+} from '../../../host/index.ts'
+import type { Attachment } from '../../attachments/index.ts'
+import type { ApplicationDocument } from '../application-document.ts'
+import { FOLDERS } from '../storage/keys.ts'
+import type { FeedEvents, Post, PostOptions } from './api.ts'
+import {
+  type DocumentFeeds,
+  type FeedView,
+  getDocumentFeeds,
+  sendInBackground,
+} from './document-feeds.ts'
+import { createDraft, type FeedRequests, refusalError } from './requests.ts'
+
+/** How long closing waits for the edge to store the pending posts. */
+const CLOSE_WAIT_MS = 1_000
+
+interface Settings {
+  readonly name: string
+  readonly schema: Schema<unknown> | undefined
+  readonly pageSize: number
+}
+
+interface Item {
+  readonly number: number
+  readonly post: OpenedPost
+  readonly shown: Post | undefined
+}
+
+export class OpenFeed implements FeedView {
+  readonly name: string
+  /** The fields of the application's handle. */
+  readonly shown = {
+    posts: [] as readonly Post[],
+    count: 0,
+    hasOlder: false,
+    canPost: false,
+    canModerate: false,
+  }
+
+  readonly #source: ApplicationDocument
+  readonly #resource: Resource<FeedEvents>
+  readonly #settings: Settings
+  readonly #started: Promise<DocumentFeeds>
+  readonly #turns = new SerialQueue()
+  /** Keeps a repeated edit from overtaking a later one. */
+  readonly #changes = new SerialQueue()
+
+  #feeds: DocumentFeeds | undefined
+  #window: FeedWindow<Item> = { posts: [], count: 0, hasOlder: false }
+  /** Our pending posts. Each is undefined until the schema has accepted it. */
+  readonly #pending = new Map<OpenedPost, Post | undefined>()
+  /** The latest page, from the edge or from this device. We are ready once we have one. */
+  #page: Omit<OpenedPage, 'posts'> | undefined
+  /** The window is current for as long as these are the document's `requests`. */
+  #readWith: FeedRequests | undefined
+  #isCatchingUp = false
+  #hasCaughtUp = false
+
+  constructor(source: ApplicationDocument, resource: Resource<FeedEvents>, settings: Settings) {
+    this.name = settings.name
+    this.#source = source
+    this.#resource = resource
+    this.#settings = settings
+
+    resource.timeoutError = () => source.resource.error ?? source.replica?.connectionError
+    this.#started = this.#start()
+    this.#started.catch(this.#fail)
+  }
+
+  readonly #fail = (error: unknown): void => {
+    const { problem } = SyncFailure.from(error)
+    const code = problem === 'unverified' || problem === 'version-mismatch' ? problem : 'internal'
+
+    // If the document is closing, the handle gets the reason from there.
+    if (!this.#source.resource.closed.aborted) {
+      void this.#resource.end(
+        error instanceof WaypostError ? error : problemError(code, error as Error),
+      )
+    }
+  }
+
+  async #start(): Promise<DocumentFeeds> {
+    const { documents, replica } = await this.#source.whenAdmitted
+    const { closed } = this.#resource
+    const feeds = getDocumentFeeds(replica)
+
+    const [stored] = await Promise.all([replica.host.storage.get(this.#pageKey), feeds.load()])
+    const page = stored && (tryDecodeCbor(stored)[0] as OpenedPage | undefined)
+    if (page !== undefined) {
+      const keptSinceMs = page.retentionMs > 0 ? wallClockMs() - page.retentionMs : 0
+      const posts = page.posts.filter(({ postedAtMs }) => postedAtMs > keptSinceMs)
+      this.#window = await this.#toWindow({ ...page, posts })
+      this.#page = page
+    }
+
+    void sendInBackground(documents)
+    feeds.onStranded = () => documents.syncInBackground({ hasUnsentWork: true })
+
+    if (!closed.aborted) {
+      feeds.views.add(this)
+      replica.events.add('status', () => this.showState(), { signal: closed })
+      this.#feeds = feeds
+      await this.#addPending(feeds)
+      this.#show()
+    }
+
+    return feeds
+  }
+
+  async close(): Promise<void> {
+    const feeds = this.#feeds
+    feeds?.views.delete(this)
+
+    // A call of `post()` reports it if its post is still pending afterwards.
+    if (feeds?.requests !== undefined && feeds.pending.size > 0) {
+      await withDeadline(Promise.allSettled([feeds.flush()]), CLOSE_WAIT_MS, () => {})
+    }
+  }
+
+  // ---- reading ----------------------------------------------------------------------------------
+
+  #catchUp(feeds: DocumentFeeds): void {
+    this.#isCatchingUp = true
+    feeds.send()
+
+    const read = (requests: FeedRequests) =>
+      this.#turns.run(async () => {
+        // Nobody has scrolled back in a page that has only just come from the device.
+        const oldPosts = this.#hasCaughtUp ? this.#window.posts : []
+        await this.#read(requests, readNewest(oldPosts, this.#settings.pageSize))
+
+        this.#readWith = requests
+        this.#hasCaughtUp = true
+        this.#isCatchingUp = false
+        this.#saveAndShow()
+      })
+
+    feeds.keepTrying(this.#resource.closed, read).catch(this.#fail)
+  }
+
+  async #read(requests: FeedRequests, reading: Reading<Item>): Promise<void> {
+    let page = this.#page
+    let step = reading.next()
+
+    while (!step.done) {
+      const next = await requests.read({ feed: this.name, ...step.value })
+      step = reading.next(await this.#toWindow(next))
+      page = next
+    }
+
+    this.#page = page
+    this.#window = step.value
+  }
+
+  onNews({ count, post }: FeedNews): void {
+    const apply = async () => {
+      const requests = this.#readWith
+      if (requests === undefined || requests !== this.#feeds?.requests) {
+        return
+      }
+
+      const old = this.#window
+      const isCounter = this.#settings.pageSize === 0
+      if (isCounter) {
+        this.#window = { ...old, count: Math.max(old.count, count) }
+      } else if (post !== undefined) {
+        // After a gap, or a post whose key we do not have yet, we read the window again.
+        const opened = post.epoch < requests.epochs.length && (await requests.open(this.name, post))
+        const window = opened && applyNews(old, await this.#toItem(opened, this.#page?.self))
+        this.#readWith = window ? requests : undefined
+        this.#window = window || old
+      }
+
+      this.#saveAndShow()
+    }
+
+    this.#turns.run(apply).catch(this.#fail)
+  }
+
+  async #toWindow({ posts, count, hasOlder, self }: OpenedPage): Promise<FeedWindow<Item>> {
+    return {
+      count,
+      hasOlder,
+      posts: await Promise.all(posts.map((post) => this.#toItem(post, self))),
+    }
+  }
+
+  async #toItem(post: OpenedPost, self = post.author): Promise<Item> {
+    const { number, author } = post
+    const fields = describePost<Attachment>(post)
+    const checked = fields && (await runSchema(this.#settings.schema, fields.content))
+    if (fields === undefined || checked?.issues) {
+      return { number, post, shown: undefined }
+    }
+
+    const place = { number: number || undefined, isPending: number === 0 }
+    const shown = {
+      ...fields,
+      ...place,
+      content: checked?.value,
+      isOwn: isSameAuthor(author, self),
+    }
+    return { number, post, shown }
+  }
+
+  // ---- showing ----------------------------------------------------------------------------------
+
+  /** A new post shows at once. One that has left the outbox stays until its news is applied. */
+  async onOutboxChange(): Promise<void> {
+    const feeds = this.#feeds as DocumentFeeds
+    await this.#addPending(feeds)
+    this.#show()
+
+    const current = new Set(feeds.queue.map(({ post }) => post))
+    const ended = [...this.#pending.keys()].filter((post) => !current.has(post))
+    if (ended.length > 0) {
+      await this.#turns.run(() => {
+        for (const post of ended) {
+          this.#pending.delete(post)
+        }
+        this.#show()
+      })
+    }
+  }
+
+  async #addPending({ queue }: DocumentFeeds): Promise<void> {
+    const added = queue.filter(
+      ({ draft, post }) => draft.feed === this.name && !this.#pending.has(post),
+    )
+
+    const add = async ({ post }: { post: OpenedPost }) => {
+      this.#pending.set(post, undefined)
+      const { shown } = await this.#toItem(post)
+      if (this.#pending.has(post) && this.#settings.pageSize > 0) {
+        this.#pending.set(post, shown)
+      }
+    }
+
+    await Promise.all(added.map(add))
+  }
+
+  async onRefused(post: OpenedPost, error: WaypostError): Promise<boolean> {
+    const { shown } = await this.#toItem(post)
+    return shown !== undefined && this.#resource.emit('refused', shown, error).length > 0
+  }
+
+  get #pageKey(): string {
+    const kind = this.#settings.pageSize > 0 ? 'page' : 'count'
+    return `${FOLDERS.feeds}${this.#source.local.copy.id}/${kind} ${this.name}`
+  }
+
+  #saveAndShow(): void {
+    const { posts, count, hasOlder } = this.#window
+    const { copy } = this.#source.local
+
+    if (copy.store?.isPersistent) {
+      const newest = posts.filter(({ shown }) => shown).slice(0, this.#settings.pageSize)
+      const page = {
+        ...this.#page,
+        count,
+        hasOlder: hasOlder || newest.length < posts.length,
+        posts: newest.map(({ post }) => post),
+      }
+      copy.save(this.#pageKey, encodeCbor([page], 'page'))
+    }
+
+    this.#show()
+  }
+
+  #show(): void {
+    const { count, hasOlder, posts: items } = this.#window
+
+    // The first post with an id counts. That also hides a pending post which has been stored.
+    const byId = new Map<string, Post | undefined>()
+    const stored = items.toReversed().map(({ post, shown }) => [post, shown] as const)
+    for (const [post, shown] of [...stored, ...this.#pending]) {
+      const id = shown?.id ?? postId(post)
+      if (!byId.has(id)) {
+        byId.set(id, shown)
+      }
+    }
+
+    const old = this.shown.posts
+    const posts = [...byId.values()].filter((post) => post !== undefined)
+    const isSame = posts.length === old.length && posts.every((post, at) => post === old[at])
+
+    this.showState({
+      posts: isSame ? old : posts,
+      count,
+      hasOlder: hasOlder && this.#settings.pageSize > 0,
+    })
+  }
+
+  /** Call this whenever the document's state may have changed. */
+  showState(content: Partial<OpenFeed['shown']> = {}): void {
+    const feeds = this.#feeds
+    const { role, resource: document } = this.#source
+    const isCurrent = this.#readWith !== undefined && this.#readWith === feeds?.requests
+    if (feeds?.requests !== undefined && !isCurrent && !this.#isCatchingUp) {
+      this.#catchUp(feeds)
+    }
+
+    const canPost = role !== undefined && role !== 'read'
+    const next = { ...content, canPost, canModerate: canPost && this.#page?.canModerate === true }
+    const hasChanged = Object.entries(next).some(
+      ([name, value]) => Reflect.get(this.shown, name) !== value,
+    )
+    Object.assign(this.shown, next)
+
+    const isReady = this.#resource.isReady || (this.#page !== undefined && 'posts' in content)
+    const outage =
+      isReady || !feeds?.replica.status.lossCount ? undefined : feeds.replica.connectionError
+    const error = feeds?.error ?? document.error ?? outage
+    const state = isReady ? (isCurrent ? 'online' : 'offline') : 'loading'
+    const isSameError = error?.message === this.#resource.error?.message
+    this.#resource.setState(state, isSameError ? this.#resource.error : error, isReady)
+
+    if (hasChanged) {
+      this.#resource.emit('change')
+    }
+  }
+
+  // ---- the application's calls ------------------------------------------------------------------
+
+  async post(value: unknown, { files = [], timeoutMs = Infinity, ...options }: PostOptions) {
+    if (!Array.isArray(files) || !files.every((file) => file instanceof Blob)) {
+      throw new TypeError('post: files must be an array of File or Blob objects')
+    }
+    if (files.length > POST_FILES_MAX) {
+      throw new RangeError(`post: a post can have at most ${POST_FILES_MAX} files`)
+    }
+
+    const content = copyValue(value, 'post')
+    encodeBody('post', content) // Throws before any file is uploaded.
+
+    return this.#call('post', { ...options, timeoutMs }, async (feeds, signal) => {
+      const { replica } = feeds
+      if (replica.status.role === 'read') {
+        throw refusalError('read-only')
+      }
+
+      const attachments: Attachment[] = []
+      let body: Uint8Array
+      try {
+        for (const file of files) {
+          attachments.push(await (await replica.loadFiles()).attach(file, { signal }))
+        }
+        body = encodeBody('post', content, attachments)
+      } catch (error) {
+        feeds.detach(attachments)
+        throw error
+      }
+
+      const fileIds = attachments.map(({ id }) => id)
+      const draft = createDraft({ feed: this.name, body, fileIds, anchor: this.#window.count })
+      return feeds.add(draft, signal)
+    })
+  }
+
+  async edit(id: string, content: unknown, options: CallOptions): Promise<void> {
+    const { post, shown } = this.#find(id)
+    const body = encodeBody('edit', content, shown?.attachments)
+    return this.#change('edit', options, (requests) => requests.edit(this.name, post, body))
+  }
+
+  async delete(id: string, options: CallOptions): Promise<void> {
+    const { post } = this.#find(id)
+    return this.#change('delete', options, (requests) => requests.delete(this.name, post))
+  }
+
+  loadOlder(options: CallOptions): Promise<void> {
+    const read = async (requests: FeedRequests) => {
+      if (requests !== this.#readWith) {
+        throw new SyncFailure()
+      }
+
+      await this.#read(requests, readOlder(this.#window, this.#settings.pageSize))
+      this.#show()
+    }
+
+    return this.#call('loadOlder', options, (feeds, signal) =>
+      feeds.keepTrying(signal, (requests) => this.#turns.run(() => read(requests))),
+    )
+  }
+
+  #find(id: string): Item {
+    const item = this.#window.posts.findLast(({ post }) => postId(post) === id)
+    if (item === undefined) {
+      throw refusalError('not-found')
+    }
+
+    return item
+  }
+
+  #change(what: string, options: CallOptions, send: (requests: FeedRequests) => Promise<void>) {
+    return this.#call(what, options, async (feeds, signal) => {
+      await this.#changes.run(() => feeds.keepTrying(signal, send))
+
+      // The news has arrived before the answer, so `posts` shows the change after this turn.
+      await this.#turns.run(() => {})
+    })
+  }
+
+  #call<Result>(
+    what: string,
+    options: CallOptions,
+    work: (feeds: DocumentFeeds, signal: AbortSignal) => Promise<Result>,
+  ): Promise<Result> {
+    checkOptions(what, options, ['timeoutMs', 'signal'])
+    this.#resource.client?.start()
+
+    // The handle aborts the options' signal shortly after it has closed.
+    return within(what, { ...options, closed: new AbortController().signal }, async (signal) => {
+      const feeds = await this.#started
+      signal.throwIfAborted()
+      return work(feeds, signal)
+    })
+  }
+}

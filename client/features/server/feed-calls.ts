@@ -1,0 +1,92 @@
+// The calls with which the application's server reads and writes the feeds of rooms.
+
+import {
+  checkFeedName,
+  checkPageSize,
+  DEFAULT_PAGE_SIZE,
+  describePost,
+  encodeBody,
+  findTag,
+  NEWEST,
+} from '../../../protocol/features/documents/feeds/posts.ts'
+import type { Attachment } from '../attachments/index.ts'
+import type { Post } from '../documents/feeds/api.ts'
+import { checkRoomName } from './member-calls.ts'
+import type { Transport } from './transport.ts'
+
+/** A post as your server reads it. Its content comes from a member, so validate it. */
+export interface BackendPost extends Omit<Post, 'isOwn' | 'isPending'> {
+  readonly number: number
+}
+
+/** The calls of a `Backend` that concern the feeds of rooms without a password. */
+export interface FeedCalls {
+  /**
+   * Adds a post whose author is `SERVER_USER_ID`, and resolves once the edge has stored it.
+   *
+   * @throws {WaypostError} `too-large` above 16 KiB. After a `timeout`, it may have been stored.
+   * @example
+   * await backend.post('team', 'general', { text: 'The build is green' })
+   */
+  post(room: string, feed: string, content: unknown): Promise<{ id: string; number: number }>
+  /**
+   * Resolves to the newest posts, oldest first, and the feed's `count`. A page covers up to `limit`
+   * positions (default: 50, at most 200), and leaves out deleted posts. Pass the result's `before`
+   * to get the previous page. It is undefined if there is none.
+   *
+   * @example
+   * const { posts } = await backend.readPosts('team', 'general', { limit: 10 })
+   */
+  readPosts(
+    room: string,
+    feed: string,
+    options?: { readonly before?: number | undefined; readonly limit?: number },
+  ): Promise<{ posts: BackendPost[]; count: number; before: number | undefined }>
+  /**
+   * Deletes anyone's post, with its files.
+   *
+   * @throws {WaypostError} `not-found` if the feed has no such post.
+   * @example
+   * await backend.deletePost('team', 'general', await backend.post('team', 'general', 'Oops'))
+   */
+  deletePost(room: string, feed: string, post: Pick<BackendPost, 'id' | 'number'>): Promise<void>
+}
+
+const isPostNumber = (value: number) => Number.isInteger(value) && value > 0 && value <= NEWEST
+
+export function feedCalls(transport: Transport): FeedCalls {
+  return {
+    async post(room, feed, content) {
+      checkRoomName(room)
+      checkFeedName('post', feed)
+      return transport.runJob('post', { room, feed, body: encodeBody('post', content) })
+    },
+
+    async readPosts(room, feed, { before = NEWEST, limit = DEFAULT_PAGE_SIZE, ...others } = {}) {
+      checkRoomName(room)
+      checkFeedName('readPosts', feed)
+      checkPageSize('readPosts: limit', limit)
+      if (!isPostNumber(before) || Object.keys(others).length > 0) {
+        throw new TypeError("readPosts: the options are `limit`, and a post's number as `before`")
+      }
+
+      const page = await transport.runJob('readPosts', { room, feed, before, limit })
+      return {
+        posts: page.posts.flatMap((post) => describePost<Attachment>(post) ?? []).reverse(),
+        count: page.count,
+        before: page.hasOlder ? page.posts.at(-1)?.number : undefined,
+      }
+    },
+
+    async deletePost(room, feed, post) {
+      checkRoomName(room)
+      checkFeedName('deletePost', feed)
+      const tag = findTag(post?.id)
+      if (tag === undefined || !isPostNumber(post.number)) {
+        throw new TypeError('deletePost: pass a post from readPosts(), or the result of post()')
+      }
+
+      await transport.runJob('deletePost', { room, feed, tag, number: post.number })
+    },
+  }
+}
