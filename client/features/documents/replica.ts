@@ -92,7 +92,7 @@ export class Replica {
   files: QueuedFiles | undefined
 
   /** Set once a feed uses this document. */
-  onFeedNews: ((payload: Uint8Array) => void) | undefined
+  onFeedFrame: ((frame: DocumentFrame) => void) | undefined
 
   /** True while the application waits for its own deletion of the document. */
   isDeleting = false
@@ -249,13 +249,13 @@ export class Replica {
       },
 
       onFrame: (frame: DocumentFrame) => {
+        this.onFeedFrame?.(frame)
+
         if (['page', 'denied', 'checkpointWanted', 'swept'].includes(frame.kind)) {
           this.dispatch({ kind: 'frame', frame })
         } else if (frame.kind === 'share' && shares !== undefined) {
           shares.onShare(frame.payload)
-        } else if (frame.kind === 'feedNews') {
-          this.onFeedNews?.(frame.payload)
-        } else {
+        } else if (frame.kind !== 'feedNews') {
           this.live.receive(frame)
         }
       },

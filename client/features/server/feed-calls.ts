@@ -1,14 +1,6 @@
 // The calls with which the application's server reads and writes the feeds of rooms.
 
-import {
-  checkFeedName,
-  checkPageSize,
-  DEFAULT_PAGE_SIZE,
-  describePost,
-  encodeBody,
-  findTag,
-  NEWEST,
-} from '../../../protocol/features/documents/feeds/posts.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import type { Attachment } from '../attachments/index.ts'
 import type { Post } from '../documents/feeds/api.ts'
 import { checkRoomName } from './member-calls.ts'
@@ -52,41 +44,27 @@ export interface FeedCalls {
   deletePost(room: string, feed: string, post: Pick<BackendPost, 'id' | 'number'>): Promise<void>
 }
 
-const isPostNumber = (value: number) => Number.isInteger(value) && value > 0 && value <= NEWEST
-
 export function feedCalls(transport: Transport): FeedCalls {
   return {
     async post(room, feed, content) {
       checkRoomName(room)
-      checkFeedName('post', feed)
-      return transport.runJob('post', { room, feed, body: encodeBody('post', content) })
+      return transport.runJob('post', { room, feed, content })
     },
 
-    async readPosts(room, feed, { before = NEWEST, limit = DEFAULT_PAGE_SIZE, ...others } = {}) {
+    async readPosts(room, feed, options) {
       checkRoomName(room)
-      checkFeedName('readPosts', feed)
-      checkPageSize('readPosts: limit', limit)
-      if (!isPostNumber(before) || Object.keys(others).length > 0) {
-        throw new TypeError("readPosts: the options are `limit`, and a post's number as `before`")
-      }
+      const page = await transport.runJob('readPosts', { room, feed, options: options ?? {} })
+      const posts = page.posts.map((post) => {
+        const [content, ...attachments] = decodeCbor(post.content)
+        return { ...post, content, attachments: attachments as Attachment[] }
+      })
 
-      const page = await transport.runJob('readPosts', { room, feed, before, limit })
-      return {
-        posts: page.posts.flatMap((post) => describePost<Attachment>(post) ?? []).reverse(),
-        count: page.count,
-        before: page.hasOlder ? page.posts.at(-1)?.number : undefined,
-      }
+      return { ...page, posts }
     },
 
     async deletePost(room, feed, post) {
       checkRoomName(room)
-      checkFeedName('deletePost', feed)
-      const tag = findTag(post?.id)
-      if (tag === undefined || !isPostNumber(post.number)) {
-        throw new TypeError('deletePost: pass a post from readPosts(), or the result of post()')
-      }
-
-      await transport.runJob('deletePost', { room, feed, tag, number: post.number })
+      await transport.runJob('deletePost', { room, feed, id: post?.id, number: post?.number })
     },
   }
 }

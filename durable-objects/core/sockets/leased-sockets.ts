@@ -59,7 +59,9 @@ function renewAtMs(lease: ActiveLease): number {
 
 /** Compares the user's claims, which `user` holds as JSON, and the rights that the user lacks. */
 function haveSameAccess(one: Lease, other: Lease): boolean {
-  return one.user === other.user && one.denied === other.denied
+  return (
+    one.user === other.user && one.isModerator === other.isModerator && one.denied === other.denied
+  )
 }
 
 export class LeasedSockets<State> extends Sockets<State> {

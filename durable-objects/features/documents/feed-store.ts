@@ -1,6 +1,6 @@
 // The rows of a document's feeds, and the rules for changing them
 // (protocol/features/documents/feeds/README.md). A post is one row, and a feed has no other: its
-// count is the number of its newest row. log-server.ts has checked the caller's role.
+// count is the number of its newest row. log-server.ts has checked that the caller is a member.
 
 import { decode, encode } from '../../../protocol/core/base/formats/codec.ts'
 import { DAY_MS, NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -41,6 +41,7 @@ const postKey = (feed: string, number: number) =>
 
 export interface FeedWriter {
   readonly self: Author
+  readonly canPost: boolean
   readonly canModerate: boolean
   readonly epoch: number
   /** Charges the cost, runs `save` in a transaction, and tells the members. */
@@ -103,6 +104,11 @@ export class FeedStore {
       }
     }
 
+    // This comes second, so that a former writer's stored post is not reported as refused.
+    if (!writer.canPost) {
+      return { kind: 'refused', reason: 'read-only' }
+    }
+
     // We may have stored this post, and have erased it since.
     if (this.#retentionMs > 0 && request.ageMs >= this.#retentionMs) {
       return { kind: 'refused', reason: 'expired' }
@@ -134,6 +140,9 @@ export class FeedStore {
 
   #change(request: Exclude<FeedWrite, { kind: 'post' }>, writer: FeedWriter): WriteOutcome {
     const { kind, feed, number, tag } = request
+    if (!writer.canPost) {
+      return { kind: 'refused', reason: 'read-only' }
+    }
 
     // After a restore from a backup, the number may belong to another post.
     const [post] = this.#list(feed, number, number + 1, 1)

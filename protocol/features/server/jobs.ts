@@ -7,7 +7,7 @@ import { type ErrorCode, type ErrorReason, WaypostError } from '../../core/base/
 import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { Payer } from '../../core/edge/allowance/payer.ts'
-import type { FeedRead, OpenedPage } from '../documents/feeds/posts.ts'
+import type { PostFields } from '../documents/feeds/posts.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
 import type { CheckpointRequest, DocumentLog } from '../documents/room-log.ts'
 import type { RevocationCause } from './key-holders.ts'
@@ -34,10 +34,12 @@ export interface Jobs {
   undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
-  post(input: RoomFeed & { readonly body: Uint8Array }): { id: string; number: number }
-  /** Returns decrypted bodies, which the caller decodes. */
-  readPosts(input: RoomFeed & FeedRead): OpenedPage
-  deletePost(input: RoomFeed & { readonly tag: string; readonly number: number }): void
+  post(input: RoomFeed & { readonly content: unknown }): { id: string; number: number }
+  /** Each `content` is an encoded body, because a member could nest it too deeply for a result. */
+  readPosts(
+    input: RoomFeed & { readonly options: { before?: number | undefined; limit?: number } },
+  ): { posts: (PostFields & { content: Uint8Array })[]; count: number; before: number | undefined }
+  deletePost(input: RoomFeed & { readonly id: string; readonly number: number }): void
   /** Returns the key of a room's document. */
   grantRoomKey(input: RoomKeyGrant): RoomKey
   /** Rotates the keys that the user has, except for those that `keep` still allows. */

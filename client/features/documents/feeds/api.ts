@@ -73,7 +73,8 @@ export interface Feed<Content = unknown> extends Handle {
   readonly ready: Promise<Feed<Content>>
   /**
    * The loaded posts, oldest first, followed by your pending ones. Deleted posts are left out. The
-   * array is replaced with each `change`.
+   * array is replaced whenever it changes. Its oldest posts leave it after a long outage, or once it
+   * has 2,000, and `loadOlder()` brings them back.
    */
   readonly posts: readonly Post<Content>[]
   /**
@@ -92,8 +93,8 @@ export interface Feed<Content = unknown> extends Handle {
    * the call resolves once the edge has stored it. By default, it waits through any outage.
    *
    * A pending post stays pending after `timeout`, `aborted` or `closed`, so do not post it again.
-   * With a persistent identity it also survives a reload. It is sent while any feed of the same
-   * room or document is open.
+   * With a persistent identity it also survives a reload. It is sent even if its feed stays closed,
+   * once the page has opened any feed.
    *
    * @throws {WaypostError} `too-large` above 16 KiB, or `read-only` for a reader.
    * @example

@@ -54,7 +54,7 @@ export const sendInBackground = oncePer((documents: OpenDocuments) => {
   const { storage, report } = documents.host
 
   const findStranded = async () => {
-    const sending = [...documents.replicas].filter((replica) => replica.onFeedNews)
+    const sending = [...documents.replicas].filter((replica) => replica.onFeedFrame)
     const stored = await storage.list(FOLDERS.posts)
     const isSent = (key: string) => sending.some((each) => getDocumentFeeds(each).pending.has(key))
 
@@ -88,8 +88,14 @@ export class DocumentFeeds {
     this.#folder = `${FOLDERS.posts}${replica.id}/`
 
     replica.signal.addEventListener('abort', () => this.pending.size > 0 && this.onStranded())
-    replica.onFeedNews = (payload) => {
-      const news = tryDecode(FEED_NEWS, payload)
+    replica.onFeedFrame = ({ kind, payload }) => {
+      // The edge sends this when it admits us again after a denial, and when our rights change.
+      if (kind === 'self' && this.#requests !== undefined) {
+        this.#requests = undefined
+        replica.events.emit('status')
+      }
+
+      const news = kind === 'feedNews' ? tryDecode(FEED_NEWS, payload) : undefined
       for (const view of this.#viewsOf(news?.feed)) {
         view.onNews(news as FeedNews)
       }

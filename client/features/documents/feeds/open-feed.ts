@@ -283,8 +283,8 @@ export class OpenFeed implements FeedView {
   }
 
   get #pageKey(): string {
-    const kind = this.#settings.pageSize > 0 ? 'page' : 'count'
-    return `${FOLDERS.feeds}${this.#source.local.copy.id}/${kind} ${this.name}`
+    // A preview of one post must not replace the page of the whole conversation.
+    return `${FOLDERS.feeds}${this.#source.local.copy.id}/${this.#settings.pageSize} ${this.name}`
   }
 
   #saveAndShow(): void {
@@ -292,7 +292,8 @@ export class OpenFeed implements FeedView {
     const { copy } = this.#source.local
 
     if (copy.store?.isPersistent) {
-      const newest = posts.filter(({ shown }) => shown).slice(0, this.#settings.pageSize)
+      // We keep what fails our schema, because a newer version of the application may read it.
+      const newest = posts.filter(({ post }) => post.body).slice(0, this.#settings.pageSize)
       const page = {
         ...this.#page,
         count,
@@ -338,7 +339,7 @@ export class OpenFeed implements FeedView {
       this.#catchUp(feeds)
     }
 
-    const canPost = role !== undefined && role !== 'read'
+    const canPost = role !== undefined && role !== 'read' && this.#page?.canPost !== false
     const next = { ...content, canPost, canModerate: canPost && this.#page?.canModerate === true }
     const hasChanged = Object.entries(next).some(
       ([name, value]) => Reflect.get(this.shown, name) !== value,

@@ -140,8 +140,6 @@ export class FeedRequests {
     switch (result) {
       case 'ok':
         return payload
-      case 'not-allowed':
-        throw refusalError('read-only')
       case 'quota':
         throw problemError('quota')
       default:

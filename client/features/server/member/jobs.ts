@@ -3,7 +3,6 @@
 import { PRIORITIES } from '../../../../protocol/core/base/containers/priority-queue.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { CHANNEL_NAME_LENGTH_MAX } from '../../../../protocol/core/channels/messages.ts'
-import { NEWEST, postId } from '../../../../protocol/features/documents/feeds/posts.ts'
 import type { BackendHost } from '../../../../protocol/features/server/backend-host.ts'
 import {
   DOCUMENT_LOG_BYTES_MAX,
@@ -21,9 +20,9 @@ import {
   oncePer,
   wallClockMs,
 } from '../../../host/index.ts'
-import { createDraft, type Draft, type FeedRequests } from '../../documents/feeds/requests.ts'
 import { enrolFromSecrets } from '../add-users.ts'
 import { Transport } from '../transport.ts'
+import { deletePost, post, readPosts } from './feed-jobs.ts'
 import { RoomKeys } from './room-keys.ts'
 import { groupSeed, RoomLog } from './room-log.ts'
 import type { BackendSession } from './session.ts'
@@ -64,13 +63,9 @@ export const JOBS: Implementations = {
   deleteDocument,
   undeleteDocument,
 
-  post,
-  readPosts: (context, { room, ...read }) =>
-    withLog(context, room, (log) => log.withFeeds('readPosts', (feeds) => feeds.read(read))),
-  deletePost: (context, { room, feed, ...target }) =>
-    withLog(context, room, (log) =>
-      log.withFeeds('deletePost', (feeds) => feeds.delete(feed, target)),
-    ),
+  post: (context, input) => withLog(context, input.room, (log) => post(log, input)),
+  readPosts: (context, input) => withLog(context, input.room, (log) => readPosts(log, input)),
+  deletePost: (context, input) => withLog(context, input.room, (log) => deletePost(log, input)),
 
   grantRoomKey: (context, request) => getRoomKeys(context).grant(request),
   revokeAllRoomKeys: (context, { userId, cause, keep }) =>
@@ -205,26 +200,6 @@ export function deleteDocument(
 ): Promise<void> {
   const remove = () => withLog(context, room, (log) => log.delete())
   return getRoomKeys(context).stopGrantsAndDelete(room, remove).catch(throwUnlessDeleted)
-}
-
-/** The draft outlives a lost connection, so the edge recognises the repeat. */
-function post(context: JobContext, { room, feed, body }: JobInput<'post'>) {
-  let draft: Draft | undefined
-
-  const send = async (feeds: FeedRequests) => {
-    const { count, self } = await feeds.read({ feed, before: NEWEST, limit: 0 })
-    draft ??= createDraft({ feed, body, fileIds: [], anchor: count })
-
-    let outcome = await feeds.post(draft)
-    while (outcome.kind === 'behind') {
-      draft = { ...draft, anchor: outcome.count }
-      outcome = await feeds.post(draft)
-    }
-
-    return { id: postId({ tag: draft.tag, author: self }), number: outcome.number }
-  }
-
-  return withLog(context, room, (log) => log.withFeeds('post', send))
 }
 
 function withLog<Result>(

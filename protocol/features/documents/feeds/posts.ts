@@ -74,6 +74,7 @@ export const FEED_PAGE = t.extensible(
     retentionMs: t.u48,
     /** The reader, as the edge would name it in a post. */
     self: author,
+    canPost: t.flag,
     canModerate: t.flag,
     /** The newest comes first. */
     posts: t.list(SEALED_POST, { count: t.u8 }),
@@ -94,7 +95,7 @@ export const WRITE_OUTCOME = t.union({
   behind: { count: t.u32 },
   /** The keys, or the socket's user, are no longer those with which the post was encrypted. */
   stale: {},
-  refused: { reason: t.oneOf('not-author', 'not-found', 'expired') },
+  refused: { reason: t.oneOf('read-only', 'not-author', 'not-found', 'expired') },
 })
 export type WriteOutcome = t.Infer<typeof WRITE_OUTCOME>
 
@@ -138,6 +139,8 @@ export function encodeBody(what: string, content: unknown, attachments: readonly
 
   return body
 }
+
+export type PostFields = NonNullable<ReturnType<typeof describePost>>
 
 /** Returns what the application sees of a post, or undefined if it has no valid body. */
 export function describePost<Reference>(post: OpenedPost) {

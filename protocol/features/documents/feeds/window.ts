@@ -15,6 +15,9 @@ import { NEWEST, PAGE_SIZE_MAX } from './posts.ts'
  */
 const SKIPPED_POSTS_MAX = 1_000
 
+/** A feed may stay open for months, so beyond this length each new post pushes the oldest out. */
+const GROWTH_MAX = 2_000
+
 interface Item {
   readonly number: number
   /** Undefined if the post is deleted or invalid. It still holds its place. */
@@ -90,6 +93,11 @@ export function applyNews<Post extends Item>(
     return { ...window, posts: posts.map((old) => (old.number === post.number ? post : old)) }
   }
 
-  const isNext = post.number === count + 1
-  return isNext ? { ...window, posts: [post, ...posts], count: post.number } : undefined
+  if (post.number > count + 1) {
+    return undefined
+  }
+
+  const isFull = posts.length >= GROWTH_MAX
+  const kept = isFull ? posts.slice(0, -1) : posts
+  return { posts: [post, ...kept], count: post.number, hasOlder: window.hasOlder || isFull }
 }
