@@ -100,6 +100,7 @@ async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Pro
   await Promise.all(
     cluster.clients.map(([actor, client]) => actor.command(client, 'recordContent', 'end')),
   )
+  await Promise.all(cluster.clients.map(([actor, client]) => actor.command(client, 'recordPosts')))
   await closeAll(cluster)
 }
 

@@ -11,7 +11,7 @@ import { type Nemesis, OUTAGES } from './nemesis.ts'
 import type { Scenario } from './run-scenario.ts'
 
 const MESSAGING: readonly Activity[] = [...ROOM_ACTIVITIES, 'mail', 'topic']
-const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
+const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'post', 'dht', 'vote']
 
 const CLOCK_OFFSETS_MS = [10, -10, 24 * 60, -24 * 60, 0].map((minutes) => minutes * 60_000)
 
@@ -53,7 +53,7 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
     actors: ['ada', 'bob', 'cyd', 'dan'].map((name) => ({
       name,
       transport,
-      activities: [...MESSAGING, 'edit'],
+      activities: [...MESSAGING, 'edit', 'post'],
     })),
     async inject(nemesis) {
       const { random } = nemesis
@@ -88,9 +88,14 @@ const USERS = {
         ...user,
         name: `${identity}-laptop`,
         transport: 'tcp',
-        activities: ['unicast', 'mail', 'edit'],
+        activities: ['unicast', 'mail', 'edit', 'post'],
       },
-      { ...user, name: `${identity}-phone`, transport: 'relay', activities: ['mail', 'edit'] },
+      {
+        ...user,
+        name: `${identity}-phone`,
+        transport: 'relay',
+        activities: ['mail', 'edit', 'post'],
+      },
     ]
   }),
 }
@@ -100,7 +105,7 @@ const USERS = {
  * of every other kind.
  */
 export const SHORT_SCENARIO: Scenario = {
-  actors: mixed([...MESSAGING, 'edit']).map((actor) => ({ callsPerSecond: 2, ...actor })),
+  actors: mixed([...MESSAGING, 'edit', 'post']).map((actor) => ({ callsPerSecond: 2, ...actor })),
   async inject(nemesis) {
     const [ada, bob, cyd, dan, hermit] = nemesis.actors as [Actor, Actor, Actor, Actor, Actor]
     const others = async () => {
@@ -302,7 +307,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         identity: 'ada',
         transport: 'tcp',
         clients: 2,
-        activities: [...MESSAGING, 'edit'],
+        activities: [...MESSAGING, 'edit', 'post'],
         callsPerSecond: 2,
       },
       {
@@ -310,17 +315,17 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         identity: 'ada',
         device: 'laptop',
         transport: 'relay',
-        activities: ['edit'],
+        activities: ['edit', 'post'],
         callsPerSecond: 0.5,
       },
       {
         name: 'phone',
         identity: 'ada',
         transport: 'relay',
-        activities: [...MESSAGING, 'edit'],
+        activities: [...MESSAGING, 'edit', 'post'],
         callsPerSecond: 2,
       },
-      { name: 'bob', transport: 'tcp', activities: [...MESSAGING, 'edit'] },
+      { name: 'bob', transport: 'tcp', activities: [...MESSAGING, 'edit', 'post'] },
       { name: 'hermit', transport: 'relay', activities: ['mail'], callsPerSecond: 0.7 },
     ],
     async inject(nemesis) {
@@ -390,7 +395,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
    * DHT and agreements, so this scenario uses neither feature.
    */
   failover: {
-    actors: mixed([...MESSAGING, 'edit'], 'webrtc'),
+    actors: mixed([...MESSAGING, 'edit', 'post'], 'webrtc'),
     edges: 2,
     async inject(nemesis) {
       const { random } = nemesis
@@ -409,11 +414,21 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         name: 'ada',
         transport: 'browser',
         clients: 2,
-        activities: [...MESSAGING, 'edit'],
+        activities: [...MESSAGING, 'edit', 'post'],
         callsPerSecond: 1.5,
       },
-      { name: 'bob', transport: 'webrtc', activities: [...MESSAGING, 'edit'], callsPerSecond: 2 },
-      { name: 'cyd', transport: 'relay', activities: [...MESSAGING, 'edit'], callsPerSecond: 2 },
+      {
+        name: 'bob',
+        transport: 'webrtc',
+        activities: [...MESSAGING, 'edit', 'post'],
+        callsPerSecond: 2,
+      },
+      {
+        name: 'cyd',
+        transport: 'relay',
+        activities: [...MESSAGING, 'edit', 'post'],
+        callsPerSecond: 2,
+      },
     ],
     async inject(nemesis) {
       const browser = nemesis.actor('ada')

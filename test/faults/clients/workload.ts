@@ -9,6 +9,7 @@ import {
   type ReadyAgreement,
   verifyDecision,
 } from '../../../client/experimental/agreement/index.ts'
+import { type Feed, openFeed } from '../../../client/features/documents/feeds/index.ts'
 import {
   openDocument,
   openPrivateDocument,
@@ -46,6 +47,7 @@ const WEIGHTS = {
   mail: 15,
   topic: 25,
   edit: 20,
+  post: 15,
   dht: 3,
   vote: 1,
   churn: 3,
@@ -116,6 +118,7 @@ export interface Snapshot {
   readonly sideRoom: readonly string[] | undefined
   readonly topic: { readonly state: string; readonly size: number } | undefined
   readonly document: { readonly state: string; readonly edits: readonly Key[] } | undefined
+  readonly feed: { readonly state: string; readonly count: number } | undefined
   readonly agreement: string | undefined
 }
 
@@ -162,6 +165,7 @@ export class Workload {
   #sideRoom: ReadyRoom<Presence> | undefined
   #topic: Topic<Message> | undefined
   #document: SharedDocument | undefined
+  #feed: Feed<Key> | undefined
   #agreement: ReadyAgreement | undefined
 
   constructor(
@@ -280,6 +284,8 @@ export class Workload {
         return this.#topic && this.#sendToTopic(this.#topic)
       case 'edit':
         return this.#document && this.#edit(this.#document)
+      case 'post':
+        return this.#feed && this.#post(this.#feed)
       case 'dht':
         return this.#publishOrResolve()
       case 'vote':
@@ -296,6 +302,22 @@ export class Workload {
   recordContent(source: 'device' | 'edge' | 'end'): void {
     if (this.#document) {
       this.#record({ type: 'content', source, edits: editsIn(this.#document).toArray() })
+    }
+  }
+
+  /** Loads the whole feed, and records it. */
+  async recordPosts(): Promise<void> {
+    const feed = this.#feed
+    while (feed?.hasOlder) {
+      await feed.loadOlder()
+    }
+
+    if (feed) {
+      this.#record({
+        type: 'posts',
+        count: feed.count,
+        keys: feed.posts.map(({ content }) => content),
+      })
     }
   }
 
@@ -323,6 +345,10 @@ export class Workload {
           document.error?.code ??
           `${document.state === 'online' ? 'synced' : 'not synced'}, saved at ${document.saved}`,
         edits: editsIn(document).toArray(),
+      },
+      feed: this.#feed && {
+        state: this.#feed.posts.at(-1)?.isPending ? 'pending posts' : this.#feed.state,
+        count: this.#feed.count,
       },
       agreement: this.#agreement?.error?.code ?? this.#agreement?.state,
     }
@@ -565,6 +591,7 @@ export class Workload {
     await document.ready
 
     this.#document = document
+    this.#feed = this.#uses('post') ? openFeed<Key>(document, 'chat') : undefined
     this.recordContent('device')
     document.on('status', () =>
       this.#record({ type: 'saved', level: document.saved, edits: this.#edits }),
@@ -574,6 +601,10 @@ export class Workload {
   #edit(document: SharedDocument): void {
     editsIn(document).push([`${this.#options.name}:${++this.#edits}`])
     this.#record({ type: 'saved', level: document.saved, edits: this.#edits })
+  }
+
+  #post(feed: Feed<Key>): Promise<boolean> {
+    return this.#call('post', {}, async (key) => void (await feed.post(key, OPEN_LIMITS)))
   }
 
   #publishOrResolve(): Promise<boolean> {

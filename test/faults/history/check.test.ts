@@ -212,6 +212,21 @@ it.each<[string, string, Step[]]>([
     ],
   ],
   [
+    'wrong-feed',
+    'a confirmed post that is gone',
+    [...succeeds(1, 'ada:1', 'post'), [2, { type: 'posts', client: 'bob', count: 0, keys: [] }]],
+  ],
+  [
+    'wrong-feed',
+    'a post that is stored twice',
+    [[2, { type: 'posts', client: 'bob', count: 2, keys: ['ada:1'] }]],
+  ],
+  [
+    'wrong-feed',
+    'posts out of order',
+    [[2, { type: 'posts', client: 'bob', count: 2, keys: ['ada:2', 'ada:1'] }]],
+  ],
+  [
     'conflicting-decision',
     'two decisions with one number',
     [

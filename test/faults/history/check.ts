@@ -520,6 +520,26 @@ function* lostEdit(timeline: Timeline) {
   }
 }
 
+/** Every confirmed post is in the feed, and each post is there once, in its sender's order. */
+function* wrongFeed(timeline: Timeline) {
+  for (const { client, count, keys } of timeline.all('posts')) {
+    for (const call of timeline.successes('post').filter(({ key }) => !keys.includes(key))) {
+      yield `${client} lacks ${timeline.describe(call)}`
+    }
+
+    // A client hides a repeated post, but that would still take a position.
+    if (new Set(keys).size !== count) {
+      yield `${client} has ${new Set(keys).size} different posts in ${count} positions`
+    }
+
+    for (const [sender, own] of Map.groupBy(keys, senderOf)) {
+      if (own.some((key, index) => index > 0 && numberOf(key) < numberOf(own[index - 1]!))) {
+        yield `${client} has the posts of ${sender} in the order ${own.join(', ')}`
+      }
+    }
+  }
+}
+
 function* conflictingDecision(timeline: Timeline) {
   const votes = timeline
     .successes('vote')
@@ -575,6 +595,7 @@ const SAFETY_RULES = {
   'gave-up': gaveUp,
   'failure-without-fault': failureWithoutFault,
   'lost-edit': lostEdit,
+  'wrong-feed': wrongFeed,
   'conflicting-decision': conflictingDecision,
   'name-went-back': nameWentBack,
 }

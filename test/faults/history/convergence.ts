@@ -44,7 +44,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     const expectPeers = (what: string, actual: readonly string[], expected: readonly string[]) =>
       expect(what, `[${actual.toSorted().join(', ')}]`, `[${expected.toSorted().join(', ')}]`)
     const others = all.filter((other) => other !== client)
-    const { room, sideRoom, topic, document, agreement } = client
+    const { room, sideRoom, topic, document, feed, agreement } = client
 
     expect('online', client.isOnline, true)
     expectPeers('calls', client.pendingCalls.slice(0, 5), [])
@@ -77,6 +77,11 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     if (document) {
       expect('document', document.state, 'synced, saved at edge')
       expect('document', compareEdits(document.edits, editLists), SAME_EDITS)
+    }
+
+    if (feed) {
+      expect('feed', feed.state, 'online')
+      expect('feed', feed.count, Math.max(...all.map((other) => other.feed?.count ?? 0)))
     }
 
     if (agreement) {

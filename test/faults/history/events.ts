@@ -28,6 +28,7 @@ export type CallKind =
   | 'accept-file'
   | 'publish'
   | 'resolve'
+  | 'post'
   | 'vote'
   | 'churn'
   | 'open-room'
@@ -121,6 +122,8 @@ export type ClientEvent =
       readonly source: 'device' | 'edge' | 'end'
       readonly edits: readonly Key[]
     }
+  /** The whole feed at the end of the run. */
+  | { readonly type: 'posts'; readonly count: number; readonly keys: readonly Key[] }
   | { readonly type: 'decision'; readonly number: number; readonly key: Key }
 
 export type ClusterEvent =

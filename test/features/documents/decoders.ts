@@ -14,6 +14,15 @@ import {
   readRole,
 } from '../../../protocol/features/documents/entry.ts'
 import {
+  describePost,
+  FEED_NEWS,
+  FEED_PAGE,
+  FEED_READ,
+  FEED_WRITE,
+  type OpenedPost,
+  WRITE_OUTCOME,
+} from '../../../protocol/features/documents/feeds/posts.ts'
+import {
   ENTRY_LIST,
   parseDocumentFrame,
   parseDocumentRequest,
@@ -92,6 +101,14 @@ export const decoders: Decoders = {
     parseSender,
     entryList: ofCodec(ENTRY_LIST),
     versionPage: ofCodec(VERSION_PAGE),
+  },
+  'protocol/features/documents/feeds/posts.ts': {
+    feedRead: ofCodec(FEED_READ),
+    feedPage: ofCodec(FEED_PAGE),
+    feedWrite: ofCodec(FEED_WRITE),
+    feedOutcome: ofCodec(WRITE_OUTCOME),
+    feedNews: ofCodec(FEED_NEWS),
+    postBody: (body) => describePost({ body, author: {}, postedAtMs: 0 } as OpenedPost),
   },
   'protocol/features/documents/acl.ts': { acl: aclAfter },
   'protocol/features/documents/shares.ts': { share: ofCodec(SHARE) },

@@ -1,6 +1,7 @@
 // The long runs for shared documents. docs/measurements.md has their results.
 
 import type { LongRuns } from '../../support/long-run.ts'
+import { feeds } from './measurements/feed-cost.ts'
 import { acl, opening, trace } from './measurements/history-cost.ts'
 import { kills } from './measurements/kills.ts'
 import { typists } from './measurements/typists.ts'
@@ -13,4 +14,5 @@ export const runs: LongRuns = {
   schedules,
   typists,
   trace,
+  feeds,
 }

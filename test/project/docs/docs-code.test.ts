@@ -38,6 +38,7 @@ declare global {
   const channel: Channel, chat: RoomChannel<string>, dm: Channel<string>
   const file: File, photo: File, destination: WritableStream, entries: string[]
   const notes: import('waypost/documents').PrivateDocument
+  const feed: import('waypost/feeds').Feed
   const call: import('waypost/calls').RoomCall
   const news: import('waypost/topics').Topic<string>
   const dht: import('waypost/dht').Dht

@@ -32,7 +32,7 @@ it('has an archive of the current version', () => {
 })
 
 describe.each(archivedVersions())('after an upgrade from %s', (version) => {
-  it('still has the identities, mail, documents, files, records and decisions', async () => {
+  it('still has the identities, mail, documents, posts, files, records and decisions', async () => {
     const { facts, files } = readArchive(version)
     const folder = temporaryFolder()
     unpackFiles(files, folder)

@@ -7,6 +7,7 @@ import { expect, vi } from 'vitest'
 import { attachments } from '../../../client/attachments.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openAgreement, verifyDecision } from '../../../client/experimental/agreement/index.ts'
+import { openFeed } from '../../../client/features/documents/feeds/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
@@ -94,6 +95,7 @@ export async function work(folder: string) {
   const budget = await notes.attach(new File(['Budget'], 'budget.txt'))
   await notes.members.add({ userId: 'bob' }, 'write')
   await expect.poll(() => notes.saved).toBe('edge')
+  await (await openFeed(notes, 'comments').ready).post('Stored')
 
   const dht = await openDht(ada).ready
   const cid = await dht.put(new TextEncoder().encode('Minutes'))
@@ -111,6 +113,13 @@ export async function work(folder: string) {
 
   const backup = await identitiesIn(join(folder, 'ada-laptop')).export('ada', PASSPHRASE)
   const [adaId, agreementId, notesUrl] = [ada.id, agreement.id, notes.url]
+  await ada.close()
+
+  // This post is left pending on the device.
+  const offline = await day.open('ada', 'ada-laptop', withOutage)
+  const comments = await openFeed(openPrivateDocument(offline, 'notes'), 'comments').ready
+  await expect(comments.post('Pending', { timeoutMs: 1_000 })).rejects.toThrow('did not finish')
+
   return { adaId, agreementId, notesUrl, budget, cid: String(cid), proof: [...proof], backup }
 }
 
@@ -123,6 +132,11 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   expect(String((await openPrivateDocument(offline, 'notes').ready).doc.getText('body'))).toBe(
     'Agenda',
   )
+  const stored = await openFeed(openPrivateDocument(offline, 'notes'), 'comments').ready
+  expect(stored.posts).toMatchObject([
+    { content: 'Stored' },
+    { content: 'Pending', isPending: true },
+  ])
   await offline.close()
 
   const [ada, bob] = [await day.open('ada', 'ada-laptop'), await day.open('bob', 'bob-laptop')]
@@ -133,6 +147,7 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
 
   const laterInbox = inboxOf(await day.open('bob', 'bob-laptop'))
   await expect.poll(() => laterInbox).toEqual(['third'])
+  await openFeed(openPrivateDocument(ada, 'notes'), 'comments').post('New')
   await ada.close()
 
   // A new device has nothing stored and Ada is offline, so all of this comes from the edge.
@@ -140,6 +155,8 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   const notes = await openPrivateDocument(phone, facts.notesUrl).ready
   await expect.poll(() => String(notes.doc.getText('body'))).toBe('Agenda')
   expect(await (await attachments.download(phone, facts.budget)).text()).toBe('Budget')
+  const { posts } = await openFeed(notes, 'comments').ready
+  expect(posts.map(({ content }) => content)).toEqual(['Stored', 'Pending', 'New'])
 
   const dht = await openDht(phone).ready
   expect(String((await dht.resolve(facts.adaId, 'minutes')).value)).toBe(facts.cid)

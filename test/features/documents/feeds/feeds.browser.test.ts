@@ -1,0 +1,53 @@
+// Tests a feed in Chromium, with IndexedDB, a password, and an edge without logins.
+
+import type { Page } from 'playwright-core'
+import { expect, it, onTestFinished } from 'vitest'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { pageScript } from '../../../support/pages/page-script.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+
+const APP = `import { createClient } from './client/index.ts'
+import { openFeed } from './client/features/documents/feeds/index.ts'
+export async function open(edge, password) {
+  const room = createClient({ edge, identity: 'me' }).room('team', { password })
+  globalThis.feed = await openFeed(room, 'chat').ready
+}`
+
+const postsOf = (page: Page) =>
+  page.evaluate("feed.posts.map(({ content, isPending }) => content + (isPending ? '?' : ''))")
+
+it('keeps its page and a pending post through a killed edge and a reload', async () => {
+  const [edge, browser, script] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch(),
+    pageScript('app', APP),
+  ])
+  onTestFinished(() => edge.stop())
+  onTestFinished(() => browser.close())
+
+  const password = crypto.randomUUID()
+  const openIn = async (page: Page) => {
+    await page.evaluate(script)
+    await page.evaluate(`app.open('${edge.url}', '${password}')`)
+    return page
+  }
+
+  const ada = await openIn(await browser.page())
+  await ada.evaluate("feed.post('one')")
+  await edge.kill()
+  await ada.evaluate("void feed.post('two')")
+  const second = await openIn(await browser.tabBeside(ada))
+  await ada.reload()
+  expect(await postsOf(await openIn(ada))).toEqual(['one', 'two?'])
+
+  await edge.up()
+  const bob = await openIn(await browser.page())
+  for (const page of [ada, second, bob]) {
+    await expect.poll(() => postsOf(page), { timeout: 40_000 }).toEqual(['one', 'two'])
+  }
+
+  expect(await bob.evaluate('feed.count')).toBe(2)
+  expect(await bob.evaluate('feed.delete(feed.posts[0].id).catch(({ code }) => code)')).toBe(
+    'not-allowed',
+  )
+})
