@@ -90,7 +90,6 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
   )
 }
 
-/** This keeps the conversation open in every view, so its pending messages are sent too. */
 function UnreadMessages({ nameOrUrl, isOpen }: { nameOrUrl: string; isOpen: boolean }) {
   const shared = usePrivateDocument(nameOrUrl, { suspend: false })
   return <Unread parent={shared} id={nameOrUrl} isOpen={isOpen} />
