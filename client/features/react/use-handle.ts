@@ -4,7 +4,7 @@
 // features that it needs, also from a bundler that keeps all exports of a 'use client' module.
 
 import * as React from 'react'
-import { isOnDevice, keepTrying, logToConsole } from '../../host/index.ts'
+import { isOnDevice, keepTrying, logToConsole, whenReady } from '../../host/index.ts'
 import {
   type CachedHandle,
   type HandleRequest,
@@ -89,6 +89,11 @@ export function useFeatureHandle<Value extends Opened>(
   }
 
   return cached.handle
+}
+
+/** Waits for a client or a room for as long as it takes, unlike the calls that need one. */
+export function waitUntilReady(handle: object, signal: AbortSignal): Promise<void> {
+  return whenReady(handle, 'a hook', { timeoutMs: Infinity, signal })
 }
 
 /**
