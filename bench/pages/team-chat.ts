@@ -43,7 +43,9 @@ export async function openTeamChat(waypost: Waypost, text: string) {
 
   return {
     async startConversation(userId: string) {
-      await openPrivateDocument(waypost, `dm/${userId}`).members.add({ userId }, 'write')
+      const shared = openPrivateDocument(waypost, `dm/${userId}`)
+      await shared.members.add({ userId }, 'write')
+      shared.doc.getMap('setup').set('shared', true)
     },
     /** Opens the next channel or conversation. */
     async moveOn() {

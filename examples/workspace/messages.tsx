@@ -3,7 +3,7 @@
 //
 // Whoever gets a user's keys can read all of it, and that includes our server.
 import { type ListedDocument, openPrivateDocument } from 'waypost/documents'
-import { usePrivateDocument, useWaypost } from 'waypost/react'
+import { useContent, usePrivateDocument, useWaypost } from 'waypost/react'
 import { Empty, Heading, Problem, useAction } from './components.tsx'
 import { Messages } from './feed.tsx'
 import { person, TEAM } from './team.ts'
@@ -43,12 +43,18 @@ export function DirectMessages({ userId, nameOrUrl }: Conversation) {
 
   const [start, { isPending, error }] = useAction(async () => {
     const created = openPrivateDocument(waypost, nameFor(userId))
-    await created.members.add({ userId }, 'write').finally(() => created.close())
+    try {
+      await created.members.add({ userId }, 'write')
+      created.doc.getMap('setup').set('shared', true)
+    } finally {
+      await created.close()
+    }
   })
 
-  // If sharing fails halfway, the document exists, and the user has to try again.
-  const isShared = nameOrUrl !== undefined && shared?.members.list().length !== 1
-  const isStarted = isShared && !isPending && error === undefined
+  // If sharing was interrupted, the document exists, but its creator has to try again.
+  const isShared = useContent(shared, (doc) => doc.getMap('setup').has('shared'))
+  const mustShare = shared?.role === 'admin' && shared.state !== 'loading' && !isShared
+  const isStarted = nameOrUrl !== undefined && !mustShare && !isPending
 
   return (
     <>
