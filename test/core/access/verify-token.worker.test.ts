@@ -37,6 +37,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
       rooms: ['r'],
       documents: ['d'],
       readOnly: ['o'],
+      moderates: ['m'],
       rights: ['join'],
     }
 

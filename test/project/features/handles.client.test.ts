@@ -8,6 +8,7 @@ import { type OpenProposal, openAgreement } from '../../../client/experimental/a
 import { openCompute } from '../../../client/experimental/compute/index.ts'
 import { openDag } from '../../../client/experimental/dag/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
+import { openFeed } from '../../../client/features/documents/feeds/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import type { Handle, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
@@ -51,6 +52,11 @@ const KINDS = {
     open: async (waypost, name, options) => openPrivateDocument(waypost, name, options).ready,
     use: (document) => document.members.invite('read'),
     conflicting: { version: 2 },
+  }),
+  feed: kind({
+    open: async (waypost, name, options) =>
+      openFeed(openPrivateDocument(waypost, name), 'chat', options).ready,
+    use: (feed) => feed.post('hello'),
   }),
   agreement: kind({
     open: async (waypost, name, options) =>

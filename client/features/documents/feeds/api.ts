@@ -53,7 +53,8 @@ export interface Post<Content = unknown> {
 export interface PostOptions extends CallOptions {
   /**
    * Up to ten files, which are deleted with the post. The post appears, and takes its place in your
-   * order, once they are uploaded or, during an outage, stored on this device.
+   * order, once they are uploaded or, during an outage, stored on this device. Until then, aborting
+   * `signal` or closing the room or document gives the post up, but closing the feed does not.
    */
   readonly files?: readonly Blob[]
 }

@@ -18,7 +18,7 @@ import {
   type OpenedPost,
   postId,
 } from '../../../../protocol/features/documents/feeds/posts.ts'
-import { SyncFailure } from '../../../../protocol/features/documents/problems.ts'
+import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import { documentIdInKey, oncePer, withLock } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import { reportUncaught } from '../local-document.ts'
@@ -219,6 +219,7 @@ export class DocumentFeeds {
       await this.keepTrying(signal, () => this.load())
     }
 
+    // Some of these may still be on their way to the storage.
     const stored = this.queue
     await this.#storageTurns.run(() => {})
 
@@ -244,6 +245,10 @@ export class DocumentFeeds {
   async #send(requests: FeedRequests, pending: Pending): Promise<number> {
     const { replica } = this
     const { storage } = replica.host
+
+    if (replica.local.copy.isFrozen) {
+      throw problemError('discarded')
+    }
 
     // Whoever sees the post must be able to download its files.
     if (pending.draft.fileIds.length > 0) {

@@ -1,7 +1,11 @@
 // `waypost/feeds`: stored, encrypted lists of posts, for chats, comments and activity.
 // protocol/features/documents/feeds/README.md describes the parts.
 
-import { checkFeedName, checkPageSize, DEFAULT_PAGE_SIZE } from '../../../../protocol/features/documents/feeds/posts.ts'
+import {
+  checkFeedName,
+  checkPageSize,
+  DEFAULT_PAGE_SIZE,
+} from '../../../../protocol/features/documents/feeds/posts.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -57,12 +61,15 @@ export function openFeed(parent: object, name: string, options: FeedOptions = {}
   const feed = new OpenFeed(source, handle.resource, { name, schema, pageSize })
   const documentHandle = getOpenHandle(document, 'openFeed')
 
-  handle.resource.onEnd = async () => {
+  const release = async () => {
     await feed.close()
     if (isRoom) {
       await documentHandle.close()
     }
   }
+
+  // An upload keeps the room's document open, but `close()` does not wait for it.
+  handle.resource.onEnd = () => (feed.uploads.size > 0 ? void feed.uploads.run(release) : release())
 
   // The feed reports the errors of a document that the application never sees.
   if (isRoom) {
@@ -75,7 +82,7 @@ export function openFeed(parent: object, name: string, options: FeedOptions = {}
 
   const calls = {
     post: (content: unknown, limits?: PostOptions) =>
-      handle.guard('post', limits, (guarded) => feed.post(content, guarded)),
+      handle.guard('post', limits, (guarded) => feed.post(content, guarded, limits?.signal)),
     edit: (id: string, content: unknown, limits?: CallOptions) =>
       handle.guard('edit', limits, (guarded) => feed.edit(id, content, guarded)),
     delete: (id: string, limits?: CallOptions) =>

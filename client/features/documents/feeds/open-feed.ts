@@ -39,6 +39,7 @@ import {
 } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import type { ApplicationDocument } from '../application-document.ts'
+import { reportUncaught } from '../local-document.ts'
 import { FOLDERS } from '../storage/keys.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
 import {
@@ -74,6 +75,8 @@ export class OpenFeed implements FeedView {
     canPost: false,
     canModerate: false,
   }
+
+  readonly uploads = new SerialQueue()
 
   readonly #source: ApplicationDocument
   readonly #resource: Resource<FeedEvents>
@@ -361,7 +364,12 @@ export class OpenFeed implements FeedView {
 
   // ---- the application's calls ------------------------------------------------------------------
 
-  async post(value: unknown, { files = [], timeoutMs = Infinity, ...options }: PostOptions) {
+  /** Only `ownSignal`, which is the application's, stops an upload. Closing the feed does not. */
+  async post(
+    value: unknown,
+    { files = [], timeoutMs = Infinity, ...options }: PostOptions,
+    ownSignal?: AbortSignal,
+  ) {
     if (!Array.isArray(files) || !files.every((file) => file instanceof Blob)) {
       throw new TypeError('post: files must be an array of File or Blob objects')
     }
@@ -378,21 +386,35 @@ export class OpenFeed implements FeedView {
         throw refusalError('read-only')
       }
 
-      const attachments: Attachment[] = []
-      let body: Uint8Array
-      try {
-        for (const file of files) {
-          attachments.push(await (await replica.loadFiles()).attach(file, { signal }))
-        }
-        body = encodeBody('post', content, attachments)
-      } catch (error) {
-        feeds.detach(attachments)
-        throw error
+      const add = (attachments: readonly Attachment[]) => {
+        const body = encodeBody('post', content, attachments)
+        const fileIds = attachments.map(({ id }) => id)
+        const draft = createDraft({ feed: this.name, body, fileIds, anchor: this.#window.count })
+        return { stored: feeds.add(draft, signal) }
       }
 
-      const fileIds = attachments.map(({ id }) => id)
-      const draft = createDraft({ feed: this.name, body, fileIds, anchor: this.#window.count })
-      return feeds.add(draft, signal)
+      const upload = async () => {
+        const attachments: Attachment[] = []
+        const limits = { signal: AbortSignal.any([replica.signal, ownSignal ?? replica.signal]) }
+
+        try {
+          for (const file of files) {
+            attachments.push(await (await replica.loadFiles()).attach(file, limits))
+          }
+
+          return add(attachments)
+        } catch (error) {
+          feeds.detach(attachments)
+          if (signal.aborted && !ownSignal?.aborted) {
+            reportUncaught(error) // The call has already ended.
+          }
+
+          throw error
+        }
+      }
+
+      const { stored } = files.length > 0 ? await this.uploads.run(upload) : add([])
+      return stored
     })
   }
 

@@ -13,6 +13,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { attachments } from '../../../../client/attachments.ts'
+import { openFeed } from '../../../../client/features/documents/feeds/index.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../../mail/support/clients.ts'
@@ -49,6 +50,7 @@ it('restore recovers mail, documents, attachments and the blacklist after the ed
   const link = await document.members.invite('read')
   const photo = await document.attach(new Blob([new Uint8Array(5_000_000)]))
   await saved(document)
+  await openFeed(document, 'comments').post('a post')
   await ada.waypost.close()
   const spammer = peerIdText(new Uint8Array(32).fill(1))
   await blacklist({
@@ -75,7 +77,9 @@ it('restore recovers mail, documents, attachments and the blacklist after the ed
     /^Restored 0 objects.*Skipped \d+ objects with data/s,
   )
   expect(await blacklist()).toContain(spammer)
-  await shows(await openPrivateDocument(await openClient(edge.url), link).ready, 'a shared text')
+  const restored = await openPrivateDocument(await openClient(edge.url), link).ready
+  await shows(restored, 'a shared text')
+  expect((await openFeed(restored, 'comments').ready).posts).toMatchObject([{ content: 'a post' }])
   const back = await person('bob')
   expect((await attachments.download(back.waypost, photo)).size).toBe(5_000_000)
   await expect.poll(() => back.messages()).toEqual(['before the backup'])

@@ -17,7 +17,7 @@ import {
 } from '../../../../protocol/features/documents/frames.ts'
 import { type FeedCopy, numbered, openFeedCopy } from '../../../contract/documents/feed-copy.ts'
 import type { DocumentCopy } from '../../../sim/clients/document-copy.ts'
-import { DAY, errorCode, MINUTE } from '../../../sim/clients/team.ts'
+import { DAY, errorCode, MINUTE, startTeam } from '../../../sim/clients/team.ts'
 import { frameKind, type SceneOptions, startScene } from '../scene.ts'
 import { createFile } from '../simulated-file.ts'
 
@@ -282,4 +282,16 @@ it('charges the allowance, and keeps a post pending until that is renewed', asyn
   await team.advance(DAY + 2 * MINUTE)
   expect(bob.feed.error).toBeUndefined()
   expect(bob.feed.posts.filter(({ isPending }) => isPending)).toHaveLength(0)
+})
+
+it('finishes a post whose feed closes while its file is uploading', async () => {
+  const team = await startTeam()
+  team.device('ada').latencyMs = 800
+  const ada = await openFeedCopy(await team.device('ada').open())
+  const bob = await openFeedCopy(await team.device('bob').open())
+
+  ada.tab.start(() => errorCode(ada.feed.post('photo', { files: [createFile(), createFile()] })))
+  await team.advance(100)
+  await ada.run((feed) => feed.close())
+  await bob.expectTexts(['photo'])
 })
