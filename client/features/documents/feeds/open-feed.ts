@@ -367,7 +367,7 @@ export class OpenFeed implements FeedView {
   /** Only `ownSignal`, which is the application's, stops an upload. Closing the feed does not. */
   async post(
     value: unknown,
-    { files = [], timeoutMs = Infinity, ...options }: PostOptions,
+    { files = [], ...options }: PostOptions,
     ownSignal?: AbortSignal,
   ) {
     if (!Array.isArray(files) || !files.every((file) => file instanceof Blob)) {
@@ -380,7 +380,7 @@ export class OpenFeed implements FeedView {
     const content = copyValue(value, 'post')
     encodeBody('post', content) // Throws before any file is uploaded.
 
-    return this.#call('post', { ...options, timeoutMs }, async (feeds, signal) => {
+    return this.#call('post', options, async (feeds, signal) => {
       const { replica } = feeds
       if (replica.status.role === 'read') {
         throw refusalError('read-only')
@@ -471,7 +471,10 @@ export class OpenFeed implements FeedView {
     this.#resource.client?.start()
 
     // The handle aborts the options' signal shortly after it has closed.
-    return within(what, { ...options, closed: new AbortController().signal }, async (signal) => {
+    const closed = new AbortController().signal
+    const timeoutMs = options.timeoutMs ?? (what === 'post' ? Infinity : undefined)
+
+    return within(what, { ...options, timeoutMs, closed }, async (signal) => {
       const feeds = await this.#started
       signal.throwIfAborted()
       return work(feeds, signal)
