@@ -7,7 +7,7 @@ import { useContent, usePrivateDocument, useWaypost } from 'waypost/react'
 import { Empty, Heading, Problem, useAction } from './components.tsx'
 import { Messages } from './feed.tsx'
 import { person, TEAM } from './team.ts'
-import { Verification } from './verification.tsx'
+import { useVerification, Verification } from './verification.tsx'
 
 export interface Conversation {
   readonly userId: string
@@ -41,6 +41,10 @@ export function DirectMessages({ userId, nameOrUrl }: Conversation) {
   const waypost = useWaypost()
   const shared = usePrivateDocument(nameOrUrl, { suspend: false })
 
+  // A member who replaces their key stays in the document, so it is up to us to pause.
+  const verification = useVerification(userId)
+  const isPaused = verification.user?.verification === 'changed'
+
   const [start, { isPending, error }] = useAction(async () => {
     const created = openPrivateDocument(waypost, nameFor(userId))
     try {
@@ -59,15 +63,16 @@ export function DirectMessages({ userId, nameOrUrl }: Conversation) {
   return (
     <>
       <Heading title={name}>Messages wait for {name}, even before the first sign-in.</Heading>
-      <Verification userId={userId} />
+      <Verification {...verification} />
       <Problem error={error} />
-      {isStarted ? (
+      {isStarted && !isPaused && (
         <Messages
           parent={shared}
           label={`Message ${name}`}
           empty={`This is the start of your conversation with ${name}.`}
         />
-      ) : (
+      )}
+      {!isStarted && (
         <Empty icon="chat">
           <button type="button" className="primary" disabled={isPending} onClick={() => start()}>
             Start a conversation

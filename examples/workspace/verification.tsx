@@ -1,6 +1,6 @@
-// Verifying a colleague. Once two people have compared their safety number, a change of key stops
-// all sending and sharing until the user approves it. This guards against someone who takes over
-// the colleague's login, but not against our own server, which can derive everyone's keys.
+// Verifying a colleague. Once two people have compared their safety number, nothing new is shared
+// with a changed key until the user approves it. This guards against someone who takes over the
+// colleague's login, but not against our own server, which can derive everyone's keys.
 import { useCallback, useEffect, useState } from 'react'
 import type { WaypostError } from 'waypost'
 import { useListener, useWaypost } from 'waypost/react'
@@ -8,7 +8,7 @@ import { acceptKey, findUser, type User, verifyUser } from 'waypost/users'
 import { Problem, useAction } from './components.tsx'
 import { person } from './team.ts'
 
-export function Verification({ userId }: { userId: string }) {
+export function useVerification(userId: string) {
   const waypost = useWaypost()
   const [user, setUser] = useState<User>()
   const [lookupError, setLookupError] = useState<WaypostError>()
@@ -23,6 +23,11 @@ export function Verification({ userId }: { userId: string }) {
     how(waypost, userId, safetyNumber).finally(refresh),
   )
 
+  return { userId, user, lookupError, approve, error }
+}
+
+export function Verification(props: ReturnType<typeof useVerification>) {
+  const { userId, user, lookupError, approve, error } = props
   if (user === undefined) {
     // The bar at the top already says when we are offline.
     return <Problem error={lookupError?.code === 'edge-unreachable' ? undefined : lookupError} />
@@ -34,7 +39,7 @@ export function Verification({ userId }: { userId: string }) {
   const summary = {
     unverified: `Verify ${name}`,
     verified: `${name} is verified on this device`,
-    changed: `${name} has a new key. Nothing is sent or shared until you approve it.`,
+    changed: `${name} has a new key. Approve it to continue your conversation.`,
   }
 
   return (

@@ -405,7 +405,7 @@ describe('two people with two devices each', () => {
     await shows(adaLaptop, /· Sent/)
   })
 
-  it("holds Ada's messages after Bob, whom she has verified, replaces his keys", async () => {
+  it("pauses Ada's conversation after Bob, whom she has verified, replaces his keys", async () => {
     await goTo(adaLaptop, 'Bob')
     await goTo(bobLaptop, 'Ada')
     const numberOn = ({ page }: Device) => page.locator('.verification code').first().textContent()
