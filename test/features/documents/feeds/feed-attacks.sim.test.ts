@@ -76,6 +76,7 @@ it("shows no copy of another's ciphertext, and stores no post under another's na
 it('stores a pending post although another member has taken its tag', async () => {
   const { scene, ada, bob, forge } = await startChat()
   scene.wire(ada).cut()
+  await scene.team.until(() => ada.feed.state === 'offline')
   await ada.queue('mine')
   forge(bob, { tag: ada.idOf('mine').split('.')[0] })
   await bob.post('squatter')
@@ -111,6 +112,7 @@ it('does not repeat an unconfirmed post that was deleted long ago, under other k
 it('does not repeat a post that another tab has sent under a later anchor', async () => {
   const { scene, team, ada, bob } = await startChat()
   scene.wire(bob).cut()
+  await scene.team.until(() => bob.feed.state === 'offline')
   await bob.queue('once')
   bob.tab.page.suspend()
   await ada.post(...numbered(1, ANCHOR_REACH + 10))
@@ -174,6 +176,7 @@ it('follows an edge that was restored from a backup', async () => {
   const backup = log.backUp()
   await bob.post('lost', 'lost too')
   scene.wire(bob).cut()
+  await scene.team.until(() => bob.feed.state === 'offline')
   await bob.queue('pending')
 
   log.restore(backup)
@@ -252,6 +255,7 @@ it('erases a long feed with its document, at the edge and on devices', async () 
   }
   log.restore(rows)
   scene.wire(bob).cut()
+  await scene.team.until(() => bob.feed.state === 'offline')
   await bob.queue('pending')
 
   const listKeys = async () =>
@@ -271,7 +275,7 @@ it('erases a long feed with its document, at the edge and on devices', async () 
 })
 
 it('charges the allowance, and keeps a post pending until that is renewed', async () => {
-  const { team, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.05' } })
+  const { team, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.01' } })
   for (let round = 0; round < 100 && bob.feed.error === undefined; round++) {
     await bob.queue(...Array(10).fill('x'.repeat(16_000)))
   }
