@@ -23,9 +23,9 @@ import {
 import {
   applyNews,
   type FeedWindow,
+  loadNewest,
+  loadOlder,
   type Reading,
-  readNewest,
-  readOlder,
 } from '../../../../protocol/features/documents/feeds/window.ts'
 import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import {
@@ -168,7 +168,7 @@ export class OpenFeed implements FeedView {
       this.#turns.run(async () => {
         // Nobody has scrolled back in a page that has only just come from the device.
         const oldPosts = this.#hasCaughtUp ? this.#window.posts : []
-        await this.#read(requests, readNewest(oldPosts, this.#settings.pageSize))
+        await this.#read(requests, loadNewest(oldPosts, this.#settings.pageSize))
 
         this.#readWith = requests
         this.#hasCaughtUp = true
@@ -365,11 +365,7 @@ export class OpenFeed implements FeedView {
   // ---- the application's calls ------------------------------------------------------------------
 
   /** Only `ownSignal`, which is the application's, stops an upload. Closing the feed does not. */
-  async post(
-    value: unknown,
-    { files = [], ...options }: PostOptions,
-    ownSignal?: AbortSignal,
-  ) {
+  async post(value: unknown, { files = [], ...options }: PostOptions, ownSignal?: AbortSignal) {
     if (!Array.isArray(files) || !files.every((file) => file instanceof Blob)) {
       throw new TypeError('post: files must be an array of File or Blob objects')
     }
@@ -435,7 +431,7 @@ export class OpenFeed implements FeedView {
         throw new SyncFailure()
       }
 
-      await this.#read(requests, readOlder(this.#window, this.#settings.pageSize))
+      await this.#read(requests, loadOlder(this.#window, this.#settings.pageSize))
       this.#show()
     }
 

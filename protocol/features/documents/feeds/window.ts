@@ -43,7 +43,7 @@ const countShown = (posts: readonly Item[]) => posts.filter(({ shown }) => shown
  * Reads the newest page, and then back to where the old window began. After a long absence that is
  * too far, so the window grows by at most a page, and its oldest posts leave it.
  */
-export function* readNewest<Post extends Item>(
+export function* loadNewest<Post extends Item>(
   oldPosts: readonly Post[],
   pageSize: number,
 ): Reading<Post> {
@@ -54,7 +54,7 @@ export function* readNewest<Post extends Item>(
   return yield* extend(first, pageSize, lengthToKeep)
 }
 
-export function readOlder<Post extends Item>(window: FeedWindow<Post>, pageSize: number) {
+export function loadOlder<Post extends Item>(window: FeedWindow<Post>, pageSize: number) {
   return extend(window, countShown(window.posts) + pageSize, 0)
 }
 

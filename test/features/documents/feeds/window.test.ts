@@ -1,13 +1,13 @@
 // Tests that a feed's window stays bounded, whatever the history holds.
 
 import { expect, it } from 'vitest'
-import { applyNews, readNewest } from '../../../../protocol/features/documents/feeds/window.ts'
+import { applyNews, loadNewest } from '../../../../protocol/features/documents/feeds/window.ts'
 
 const postsDownFrom = (newest: number, length: number, shown = true) =>
   Array.from({ length }, (_, index) => ({ number: newest - index, shown }))
 
 function catchUp(oldPosts: ReturnType<typeof postsDownFrom>, count: number, shown = true) {
-  const reading = readNewest(oldPosts, 50)
+  const reading = loadNewest(oldPosts, 50)
   let step = reading.next()
 
   while (!step.done) {
