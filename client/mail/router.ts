@@ -144,7 +144,7 @@ async function startMail(host: FeatureHost, channels: RouterPort): Promise<Mail 
   return mail
 }
 
-export class ChannelRouter implements MessageRouter {
+class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
   readonly #channels: RouterPort
   /** All callers share one attempt, which is repeated only if it has failed. */

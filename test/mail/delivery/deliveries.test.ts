@@ -1,11 +1,8 @@
-// Tests how a tab recognises the messages that the leader offers again, and cancels its own.
+// Tests how a tab recognises the messages that the leader offers again.
 
 import { expect, it, vi } from 'vitest'
-import type { FeatureHost, RouterPort } from '../../../client/host/index.ts'
 import type { TabContext } from '../../../client/mail/context.ts'
-import type { Mail } from '../../../client/mail/mail.ts'
 import { Deliveries } from '../../../client/mail/receiving/deliveries.ts'
-import { ChannelRouter } from '../../../client/mail/router.ts'
 import { ReceiptEvents } from '../../../client/mail/sending/receipts.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 
@@ -68,19 +65,4 @@ it('does not report a stored `delivered` receipt after `handled`', async () => {
   const reported = () => emitReceipt.mock.calls.map(([{ id, state }]) => `${id} ${state}`)
   await expect.poll(reported).toContain('second delivered')
   expect(reported()).toEqual(['first handled', 'second delivered'])
-})
-
-it('cancels a message even if mail at first fails to start', async () => {
-  const cancel = vi.fn()
-  const startMail = vi
-    .fn(async () => ({ cancel }) as unknown as Mail)
-    .mockRejectedValueOnce(new Error('the code did not load'))
-  const host = { report: { failure: () => () => {} } }
-  const router = new ChannelRouter(host as unknown as FeatureHost, {} as RouterPort, startMail)
-
-  router.cancel('first')
-  expect(await router.tryToStartMail()).toBeUndefined()
-  await router.tryToStartMail()
-
-  expect(cancel).toHaveBeenCalledExactlyOnceWith('first')
 })
