@@ -2,14 +2,7 @@
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room } from 'waypost'
 import type { ListedDocument } from 'waypost/documents'
-import {
-  type HookError,
-  usePeople,
-  usePrivateDocument,
-  useStatus,
-  useValue,
-  useWaypost,
-} from 'waypost/react'
+import { type HookError, usePeople, usePrivateDocument, useValue, useWaypost } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
 import { Unread } from './feed.tsx'
@@ -121,11 +114,9 @@ function Account({ me }: { me: string }) {
 }
 
 function ConnectionStatus({ state }: { state: HandleState }) {
-  const unsent = useStatus((status) => status.unsent)
   return (
     <span role="status" className={`status ${state}`}>
       {STATUS[state]}
-      {state !== 'online' && unsent > 0 && ` · ${unsent} unsent`}
     </span>
   )
 }
