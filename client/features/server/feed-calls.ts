@@ -2,7 +2,7 @@
 
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import type { Attachment } from '../attachments/index.ts'
-import type { Post } from '../documents/feeds/api.ts'
+import type { Post } from '../documents/feeds/index.ts'
 import { checkRoomName } from './member-calls.ts'
 import type { Transport } from './transport.ts'
 

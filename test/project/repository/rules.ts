@@ -170,7 +170,6 @@ const PUBLIC_ENTRY = 'index.ts'
 /** The backend builds its own client of a log from these parts, none of which needs a replica. */
 const DOCUMENTS_FOR_SERVER = [
   'access.ts',
-  'feeds/api.ts',
   'feeds/requests.ts',
   'log/connection.ts',
   'members/membership.ts',

@@ -74,8 +74,8 @@ export interface Feed<Content = unknown> extends Handle {
   readonly ready: Promise<Feed<Content>>
   /**
    * The loaded posts, oldest first, followed by your pending ones. Deleted posts are left out. The
-   * array is replaced whenever it changes. Its oldest posts leave it after a long outage, or once it
-   * has 2,000, and `loadOlder()` brings them back.
+   * array is replaced whenever it changes. Its oldest posts leave it after a long outage, or once
+   * it has 2,000, and `loadOlder()` brings them back.
    */
   readonly posts: readonly Post<Content>[]
   /**

@@ -312,18 +312,20 @@ export class OpenFeed implements FeedView {
   #show(): void {
     const { count, hasOlder, posts: items } = this.#window
 
-    // The first post with an id counts. That also hides a pending post which has been stored.
-    const byId = new Map<string, Post | undefined>()
-    const stored = items.toReversed().map(({ post, shown }) => [post, shown] as const)
-    for (const [post, shown] of [...stored, ...this.#pending]) {
-      const id = shown?.id ?? postId(post)
-      if (!byId.has(id)) {
-        byId.set(id, shown)
+    // A hostile author can reuse an id. Its newest post counts, because every window has that one,
+    // including a moderator's.
+    const visible = items.flatMap(({ shown }) => shown ?? []).reverse()
+    const newestById = new Map(visible.map((post) => [post.id, post]))
+    const posts = visible.filter((post) => newestById.get(post.id) === post)
+
+    const storedIds = new Set(this.#pending.size > 0 ? items.map(({ post }) => postId(post)) : [])
+    for (const post of this.#pending.values()) {
+      if (post !== undefined && !storedIds.has(post.id)) {
+        posts.push(post)
       }
     }
 
     const old = this.shown.posts
-    const posts = [...byId.values()].filter((post) => post !== undefined)
     const isSame = posts.length === old.length && posts.every((post, at) => post === old[at])
 
     this.showState({
@@ -441,7 +443,8 @@ export class OpenFeed implements FeedView {
   }
 
   #find(id: string): Item {
-    const item = this.#window.posts.findLast(({ post }) => postId(post) === id)
+    const matches = this.#window.posts.filter(({ post }) => postId(post) === id)
+    const item = matches.find(({ shown }) => shown) ?? matches[0]
     if (item === undefined) {
       throw refusalError('not-found')
     }

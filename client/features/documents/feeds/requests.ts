@@ -4,6 +4,7 @@
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { decode, encode } from '../../../../protocol/core/base/formats/codec.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import {
   type Author,
   FEED_PAGE,
@@ -25,6 +26,9 @@ import { problemError, SyncFailure } from '../../../../protocol/features/documen
 import { wallClockMs } from '../../../host/index.ts'
 import type { LogConnection } from '../log/connection.ts'
 import type { Membership } from '../members/membership.ts'
+
+/** Further pages wait, because the edge closes a socket that leaves too many bytes unread. */
+const PAGES_IN_FLIGHT = 4
 
 const REFUSALS = {
   'read-only': ['read-only', 'this user may only read the feed', 'Check `feed.canPost` first.'],
@@ -66,6 +70,7 @@ export class FeedRequests {
   readonly #members: Membership
   /** A member forgets its keys while it fetches newer ones, but our pages must still decrypt. */
   readonly epochs: Membership['epochs']
+  readonly #lanes = Array.from({ length: PAGES_IN_FLIGHT }, () => new SerialQueue())
   #self: Author | undefined
 
   constructor(connection: LogConnection, members: Membership) {
@@ -75,7 +80,9 @@ export class FeedRequests {
   }
 
   async read(request: FeedRead): Promise<OpenedPage> {
-    const page = decode(FEED_PAGE, await this.#request('readFeed', encode(FEED_READ, request)))
+    const send = () => this.#request('readFeed', encode(FEED_READ, request))
+    const shortestLane = this.#lanes.reduce((a, b) => (b.size < a.size ? b : a))
+    const page = decode(FEED_PAGE, await (request.limit > 0 ? shortestLane.run(send) : send()))
     this.#self = page.self
 
     const posts = await Promise.all(page.posts.map((post) => this.open(request.feed, post)))

@@ -1,7 +1,7 @@
 // The part of a feed that a client has loaded, and the decisions about which pages to read.
 //
 // 1. A window has no gaps, and ends at the newest post.
-// 2. Whenever news may have been missed, the window is read again and replaced. This one rule covers
+// 2. Whenever news may have been missed, the window is read again and replaced. That covers
 //    edits, deletions, expiry, late keys and an edge that was restored from a backup.
 // 3. What that costs depends on the window's size, and never on the length of the history.
 //

@@ -85,6 +85,20 @@ it('stores a pending post although another member has taken its tag', async () =
   await ada.expectTexts(['mine'])
 })
 
+it('lets a moderator see and delete a post that reuses the id of a deleted one', async () => {
+  const { ada, bob, listRows, forge } = await startChat()
+  await bob.post('spam')
+  const { tag, sealed } = listRows()[0]!
+  await bob.run((feed) => feed.delete(bob.idOf('spam')))
+  await ada.expectTexts([])
+
+  forge(bob, { tag, sealed })
+  await bob.post('replaced by the copy')
+  await ada.expectTexts(['spam'])
+  await ada.run((feed) => feed.delete(ada.idOf('spam')))
+  expect(ada.texts).toEqual([])
+})
+
 it('hides a post to which the edge has given another author', async () => {
   const { log, ada, bob, listRows } = await startChat()
   await bob.post('I resign', 'honest')
