@@ -3,6 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { build } from 'esbuild'
 import type { JSHandle, Page } from 'playwright-core'
 import { newSecret } from '../../cli/dev-vars.ts'
@@ -13,6 +14,7 @@ import { dist, root } from '../../scripts/paths.ts'
 import { workerBundle } from '../../scripts/source-edge.ts'
 import type { NewPage } from '../browser.ts'
 import type { Apps } from '../pages/cost.ts'
+import { installFastClock } from './fast-clock.ts'
 
 const TOKEN_SECRET = newSecret()
 const IDENTITY_SECRET = newSecret()
@@ -20,10 +22,14 @@ const ADMIN_TOKEN = newSecret()
 /** At the usual rate, looking for objects to hibernate would take most of a run's CPU time. */
 const TICK_MS = 1_000
 const SHARED_ADDRESS = '203.0.113.7'
+/** A fast clock jumps by less than a client would take for a frozen peer or a lost answer. */
+const JUMP_MS = 1_000
+/** After each jump, what the timers have sent gets this long to arrive. */
+const JUMP_PAUSE_MS = 20
 
 export interface Setup {
   /** What is deployed. The default is an open edge. */
-  readonly server?: 'tokens' | 'logins' | 'hook' | 'hook-with-expiry' | 'partyserver'
+  readonly server?: 'tokens' | 'logins' | 'handler' | 'hook' | 'hook-with-expiry' | 'partyserver'
   readonly relayOnly?: boolean
   /** By default, each user has an IP address of their own. */
   readonly sharesAddress?: boolean
@@ -34,6 +40,8 @@ export interface Stage {
   readonly newPage: NewPage
   readonly pageUrl: string
   readonly visitMs: number
+  /** True if the clocks of the edge and the pages skip the time between the users' turns. */
+  readonly isFast: boolean
 }
 
 export type Tab<App extends keyof Apps> = JSHandle<Awaited<ReturnType<Apps[App]>>>
@@ -44,6 +52,7 @@ export class Deployment implements AsyncDisposable {
   readonly setup: Setup
   /** Each user's browser, which keeps its storage between visits. */
   readonly #devices = new Map<string, { readonly page: Page; readonly edgeUrl: string }>()
+  #skippedMs = 0
 
   private constructor(edge: MiniflareEdge, stage: Stage, setup: Setup) {
     this.edge = edge
@@ -57,7 +66,10 @@ export class Deployment implements AsyncDisposable {
       PASS_SECRET: newSecret(),
       ICE_SERVERS: '[]',
       ...(setup.server === 'tokens' && { TOKEN_SECRET }),
-      ...(setup.server === 'logins' && { TOKEN_SECRET, IDENTITY_SECRET }),
+      ...((setup.server === 'logins' || setup.server === 'handler') && {
+        TOKEN_SECRET,
+        IDENTITY_SECRET,
+      }),
     }
     const options = { cloud: true, vars, build: await buildServer(setup) }
 
@@ -66,12 +78,8 @@ export class Deployment implements AsyncDisposable {
 
   /** Loads an app in the user's browser, and resolves when it is ready. */
   async open<App extends keyof Apps>(app: App, user: string, room = 'lobby'): Promise<Tab<App>> {
-    const { sharesAddress, relayOnly = false } = this.setup
-    const { page, edgeUrl } = this.#devices.get(user) ?? {
-      page: await this.stage.newPage(),
-      edgeUrl: this.edge.gateway.newUrl(sharesAddress ? SHARED_ADDRESS : undefined),
-    }
-    this.#devices.set(user, { page, edgeUrl })
+    const { relayOnly = false } = this.setup
+    const { page, edgeUrl } = this.#devices.get(user) ?? (await this.#addDevice(user))
 
     await page.goto(this.stage.pageUrl)
     const token = await this.#tokenOf(user)
@@ -79,6 +87,26 @@ export class Deployment implements AsyncDisposable {
     const options = { app: app as keyof Apps, edge: edgeUrl, user, room, relayOnly, token, secret }
     const tab = await page.evaluateHandle(async (given) => costApps[given.app](given), options)
     return tab as Tab<App>
+  }
+
+  /** The time in the users' browsers. */
+  get nowMs(): number {
+    return Date.now() + this.#skippedMs
+  }
+
+  async waitUntil(timeMs: number): Promise<void> {
+    while (this.stage.isFast && this.nowMs < timeMs) {
+      await sleep(JUMP_PAUSE_MS)
+      await this.edge.controls.advance(JUMP_MS, { assumePings: false })
+      await Promise.all(
+        Array.from(this.#devices.values(), ({ page }) =>
+          page.evaluate((ms) => skipTime(ms), JUMP_MS),
+        ),
+      )
+      this.#skippedMs += JUMP_MS
+    }
+
+    await sleep(Math.max(0, timeMs - this.nowMs))
   }
 
   /** Everyone navigates away from the app. */
@@ -99,6 +127,25 @@ export class Deployment implements AsyncDisposable {
     } finally {
       await this.edge.close()
     }
+  }
+
+  async #addDevice(user: string) {
+    const page = await this.stage.newPage()
+    const edgeUrl = this.edge.gateway.newUrl(this.setup.sharesAddress ? SHARED_ADDRESS : undefined)
+    this.#devices.set(user, { page, edgeUrl })
+
+    if (this.stage.isFast) {
+      await page.addInitScript(installFastClock)
+    }
+
+    const handlerUrl = `${edgeUrl}/api/waypost?user=${user}&since=${Date.now()}`
+    await page.exposeFunction('callHandler', async (body: string) => {
+      const headers = { 'Content-Type': 'application/json' }
+      const response = await fetch(handlerUrl, { method: 'POST', headers, body })
+      return { status: response.status, text: await response.text() }
+    })
+
+    return { page, edgeUrl }
   }
 
   async #tokenOf(userId: string): Promise<string | undefined> {
@@ -124,6 +171,22 @@ const workerWithHook = (expiresAt: string) => `import { edge } from './dist/edge
 export * from './dist/edge/objects.js'
 export default edge({ authorize: ({ token }) => ({ userId: token, expiresAt: ${expiresAt} }) })`
 
+/** The login handler is in the edge's Worker, so it is metered too. It believes the URL. */
+const WORKER_WITH_HANDLER = `import { edge } from './dist/edge/index.js'
+import { createBackend } from './client/features/server/index.ts'
+export * from './dist/edge/objects.js'
+const waypost = edge()
+export default {
+  fetch(request, env, context) {
+    const { pathname, searchParams } = new URL(request.url)
+    if (!pathname.endsWith('/api/waypost')) return waypost.fetch(request, env, context)
+
+    const loggedInAt = new Date(Number(searchParams.get('since')))
+    const access = { userId: searchParams.get('user'), loggedInAt, rooms: ['team'] }
+    return createBackend(env).authorize(request, access)
+  },
+}`
+
 async function buildServer({ server }: Setup): Promise<EdgeBuild> {
   const packaged = packagedBuild()
   if (server === undefined || server === 'tokens' || server === 'logins') {
@@ -137,6 +200,7 @@ async function buildServer({ server }: Setup): Promise<EdgeBuild> {
 
   const contents = {
     partyserver: PARTYSERVER,
+    handler: WORKER_WITH_HANDLER,
     hook: workerWithHook('undefined'),
     'hook-with-expiry': workerWithHook('new Date(Date.now() + 600_000)'),
   }[server]

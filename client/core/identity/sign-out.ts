@@ -13,12 +13,12 @@ import {
   BOOKKEEPING_MARK,
   DETACHED_FILE_MARK,
   documentIdInKey,
-  MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
   QUEUED_FILES_FOLDER,
   type Storage,
   storageOfFeature,
   UNSENT_EDITS_FOLDER,
+  UNSENT_POSTS_FOLDER,
 } from './storage.ts'
 import { type IdentityLocation, readIdentity, withUnlocked } from './stored-identity.ts'
 
@@ -186,8 +186,10 @@ async function describeUnsentWork(
     ? await hooks.describeUnsentMail(getStorage)
     : await describeLeftoverMail(getStorage('mail'))
   const uploads = await describeQueuedFiles(getStorage('attachments'))
+  const { length: postCount } = await getStorage('documents').list(UNSENT_POSTS_FOLDER)
+  const posts = postCount > 0 ? plural(postCount, 'post') : undefined
 
-  return [...edits, mail, ...uploads].filter((phrase) => phrase !== undefined)
+  return [...edits, posts, mail, ...uploads].filter((phrase) => phrase !== undefined)
 }
 
 async function describeUnsentEdits(getStorage: (feature: string) => Storage): Promise<string[]> {
@@ -196,16 +198,7 @@ async function describeUnsentEdits(getStorage: (feature: string) => Storage): Pr
   const edits = pending.filter(([key]) => !key.includes(BOOKKEEPING_MARK))
   const documentIds = new Set(edits.map(([key]) => documentIdInKey(key)))
 
-  // `openMailHistory()` stores conversations as documents. The user does not know them as
-  // documents, so we describe them separately.
-  const histories = await getStorage('mail-history').list(MAIL_HISTORIES_FOLDER)
-  const unsentHistories = histories.filter(([key]) => documentIds.has(documentIdInKey(key)))
-  const editedCount = documentIds.size - unsentHistories.length
-
-  return [
-    ...(editedCount > 0 ? [`edits to ${plural(editedCount, 'document')}`] : []),
-    ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
-  ]
+  return documentIds.size > 0 ? [`edits to ${plural(documentIds.size, 'document')}`] : []
 }
 
 /** This page has no mail feature, but another page of the site may have left messages behind. */

@@ -164,10 +164,10 @@ export const DEVICE_REMOVED_KEY = 'removed'
 
 /** In `documents`, followed by a document's id: the edits that the edge has not stored yet. */
 export const UNSENT_EDITS_FOLDER = 'pending/'
-/** In `mail-history`, followed by a document's id: marks a document that holds messages. */
-export const MAIL_HISTORIES_FOLDER = 'history/'
 /** In `mail`: the content of each outgoing message, until it is confirmed. */
 export const OUTGOING_MAIL_FOLDER = 'plaintext/'
+/** In `documents`, followed by a document's id: the pending posts of its feeds. */
+export const UNSENT_POSTS_FOLDER = 'posts/'
 /** In `attachments`, followed by a document's id: each attached file that waits for its upload. */
 export const QUEUED_FILES_FOLDER = 'attached/'
 

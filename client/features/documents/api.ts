@@ -38,7 +38,7 @@ export interface DocumentOptions extends HandleOptions {
   readonly version?: number
   /**
    * Pass false to keep the document out of `listDocuments`, `watchDocuments` and `useDocuments`,
-   * for example if it holds your app's settings or message history. Pass it each time that you open
+   * for example if it holds your app's settings. Pass it each time that you open
    * the document. Default: true.
    */
   readonly listed?: boolean
@@ -215,7 +215,7 @@ export interface SharedDocument extends Handle {
    */
   restore(version: DocumentVersion, options?: CallOptions): Promise<void>
   /**
-   * Drops the edits that the edge has not stored, and detaches the files that still wait. A `Y.Doc`
+   * Drops the edits and posts that the edge lacks, and detaches the files that wait. A `Y.Doc`
    * cannot forget an edit, so the document's handles close with the error `discarded`, in all tabs,
    * and you open it again. It also works before the document is ready, and after the member has
    * been removed, until you call `close()`.

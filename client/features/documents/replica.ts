@@ -91,6 +91,9 @@ export class Replica {
   /** Undefined until the document has files that wait on this device, or `loadFiles` is called. */
   files: QueuedFiles | undefined
 
+  /** Set once a feed uses this document. */
+  onFeedFrame: ((frame: DocumentFrame) => void) | undefined
+
   /** True while the application waits for its own deletion of the document. */
   isDeleting = false
 
@@ -246,11 +249,13 @@ export class Replica {
       },
 
       onFrame: (frame: DocumentFrame) => {
+        this.onFeedFrame?.(frame)
+
         if (['page', 'denied', 'checkpointWanted', 'swept'].includes(frame.kind)) {
           this.dispatch({ kind: 'frame', frame })
         } else if (frame.kind === 'share' && shares !== undefined) {
           shares.onShare(frame.payload)
-        } else {
+        } else if (frame.kind !== 'feedNews') {
           this.live.receive(frame)
         }
       },

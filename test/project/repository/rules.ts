@@ -170,6 +170,7 @@ const PUBLIC_ENTRY = 'index.ts'
 /** The backend builds its own client of a log from these parts, none of which needs a replica. */
 const DOCUMENTS_FOR_SERVER = [
   'access.ts',
+  'feeds/requests.ts',
   'log/connection.ts',
   'members/membership.ts',
   'members/acl-changes.ts',
@@ -239,8 +240,7 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  const usesInternals = from.part === 'mail-history' || from.part === 'peer'
-  if (usesInternals && target === DOCUMENT_INTERNALS) {
+  if (from.part === 'peer' && target === DOCUMENT_INTERNALS) {
     return undefined
   }
 

@@ -22,6 +22,7 @@ import {
 } from '../../../host/index.ts'
 import { enrolFromSecrets } from '../add-users.ts'
 import { Transport } from '../transport.ts'
+import { deletePost, post, readPosts } from './feed-jobs.ts'
 import { RoomKeys } from './room-keys.ts'
 import { groupSeed, RoomLog } from './room-log.ts'
 import type { BackendSession } from './session.ts'
@@ -61,6 +62,10 @@ export const JOBS: Implementations = {
     withLog(context, room, (log) => log.compact(request, update)),
   deleteDocument,
   undeleteDocument,
+
+  post: (context, input) => withLog(context, input.room, (log) => post(log, input)),
+  readPosts: (context, input) => withLog(context, input.room, (log) => readPosts(log, input)),
+  deletePost: (context, input) => withLog(context, input.room, (log) => deletePost(log, input)),
 
   grantRoomKey: (context, request) => getRoomKeys(context).grant(request),
   revokeAllRoomKeys: (context, { userId, cause, keep }) =>
