@@ -13,7 +13,7 @@ export const ONE_PROGRAM = ['faults', 'fuzz', 'mutation', 'proofs']
 
 export const LANES = {
   nats: expand(
-    'nat --{failover,pairs}',
+    'nat --{failover,pairs,priorities}',
 
     // These all write dist/node-agent.js.
     'node --{speed 1,home,prediction 1,pairs}',
@@ -33,7 +33,7 @@ export const LANES = {
     'agreement --real-edge 4',
     'core --{outages 4,real-room 5,flood 10}',
     'dht --{kills 1,records 500}',
-    'documents --opening',
+    'documents --{opening,feeds 200}',
     'faults --relay-request',
     'mail --kills 1 --cuts 1 --clients 1',
     'mail --edges 3',
