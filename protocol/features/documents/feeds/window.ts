@@ -10,10 +10,10 @@
 import { NEWEST, PAGE_SIZE_MAX } from './posts.ts'
 
 /**
- * A read passes over about this many posts that cannot be shown, and then returns a short page. A
- * member's junk therefore cannot make the others download without end.
+ * A reading stops after this many further pages with posts that cannot be shown, which is about
+ * 1,000 posts or 1 MiB. A member's junk therefore cannot make the others download without end.
  */
-const SKIPPED_POSTS_MAX = 1_000
+const SKIPPING_PAGES_MAX = 7
 
 /** A feed may stay open for months, so beyond this length each new post pushes the oldest out. */
 const GROWTH_MAX = 2_000
@@ -65,9 +65,10 @@ function* extend<Post extends Item>(
   lengthMin: number,
 ): Reading<Post> {
   let skipped = 0
+  let skippingPages = 0
 
   for (;;) {
-    const lacking = skipped < SKIPPED_POSTS_MAX ? shownMin - countShown(posts) : 0
+    const lacking = skippingPages < SKIPPING_PAGES_MAX ? shownMin - countShown(posts) : 0
     const wanted = Math.max(lacking, lengthMin - posts.length)
     if (wanted <= 0 || !hasOlder) {
       return { posts, count, hasOlder }
@@ -80,6 +81,7 @@ function* extend<Post extends Item>(
     posts = [...posts, ...page.posts]
     hasOlder = page.hasOlder && page.posts.length > 0
     skipped += page.posts.length - countShown(page.posts)
+    skippingPages += page.posts.every(({ shown }) => shown) ? 0 : 1
   }
 }
 

@@ -216,6 +216,22 @@ it('counts posts without downloading them', async () => {
   expect(bytes).toBeLessThan(1_000)
 })
 
+it('stops after about a megabyte of junk', async () => {
+  const { scene, bob, forge } = await startChat()
+  forge(bob, { sealed: new Uint8Array(16_384) })
+  await bob.post(...numbered(1, 120))
+  const cyd = await scene.admit('cyd', 'read')
+
+  let bytes = 0
+  scene.wire(cyd).toClient = (frame, pass) => {
+    bytes += frame.length
+    pass(frame)
+  }
+
+  expect((await openChat(cyd)).feed.hasOlder).toBe(true)
+  expect(bytes).toBeLessThan(1_100_000)
+})
+
 it('keeps a file for as long as its post, whatever another writer does', async () => {
   const { team, ada, bob, bobsCopy, forge } = await startChat()
   ada.tab.device.goOffline()
