@@ -14,7 +14,10 @@ const PREFIX = 'attachment/'
  * lives. Once it is erased, it would otherwise look like a file that has yet to be uploaded.
  */
 const FORMER_PREFIX = 'former-attachment/'
-/** The value of a listed attachment that belongs to a post. Any other has the value `true`. */
+/**
+ * The value of a listed attachment that belongs to a post. Any other has its uploader's peer id, or
+ * `true` once it has been restored.
+ */
 const CLAIMED = 'post'
 /** The attachments of posts that are gone, until the alarm has detached them. */
 const RELEASED_PREFIX = 'released-attachment/'
@@ -53,15 +56,16 @@ export class AttachmentList {
    * An upload pays for one adoption. Repeating its last request after a detachment restores the
    * file, so we then call `chargeRestore`.
    */
-  adopt(id: string, chargeRestore: () => void): Promise<boolean> {
+  adopt(id: string, chargeRestore: () => void, uploader?: string): Promise<boolean> {
     return this.#changes.run(async () => {
       const { kv } = this.#ctx.storage
       if (kv.get(PREFIX + id) === undefined) {
-        if (this.knows(id)) {
+        const isRestore = this.knows(id)
+        if (isRestore) {
           chargeRestore()
         }
 
-        kv.put(PREFIX + id, true)
+        kv.put(PREFIX + id, isRestore ? true : (uploader ?? true))
       }
 
       const stillExists = await this.#attachment(id).cancelExpiry()
@@ -91,9 +95,9 @@ export class AttachmentList {
     })
   }
 
-  /** A file belongs to the first post that names it, so nobody else's post can take it along. */
-  mayClaim(id: string): boolean {
-    return this.#ctx.storage.kv.get(PREFIX + id) === true
+  /** Only a post of its uploader can own a file, so nobody else can pin it or take it along. */
+  mayClaim(id: string, peerId: string): boolean {
+    return this.#ctx.storage.kv.get(PREFIX + id) === peerId
   }
 
   claim(ids: readonly string[]): void {

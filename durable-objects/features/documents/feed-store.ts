@@ -94,7 +94,7 @@ export class FeedStore {
   }
 
   #add(request: FeedWrite & { kind: 'post' }, writer: FeedWriter): WriteOutcome {
-    const { feed, tag, author, anchor } = request
+    const { feed, tag, author, anchor, fileIds } = request
     const { self, epoch } = writer
 
     // A deleted post keeps its tag, so a repeat cannot bring it back.
@@ -123,8 +123,11 @@ export class FeedStore {
       return { kind: 'stale' }
     }
 
-    const fileIds = [...new Set(request.fileIds)].filter((id) => this.#files.mayClaim(id))
-    const post = { ...request, fileIds, number: count + 1, postedAtMs: Date.now(), editedAtMs: 0 }
+    if (!fileIds.every((id) => this.#files.mayClaim(id, self.id))) {
+      return { kind: 'refused', reason: 'no-file' }
+    }
+
+    const post = { ...request, number: count + 1, postedAtMs: Date.now(), editedAtMs: 0 }
 
     // A file has one row for its claim, and later one for its release.
     return this.#store(feed, post, writer, WRITES_PER_ROW * (1 + 2 * fileIds.length), () => {

@@ -10,6 +10,7 @@ import * as v from 'valibot'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { RESTORE_COST } from '../../../protocol/features/attachments/cost.ts'
 import { UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
 import {
@@ -82,7 +83,9 @@ export const attachmentRoutes: Routes = {
         return response
       }
 
-      const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c), await getPayer(c))
+      const payer = await getPayer(c)
+      const uploader = peerIdText(c.get('pass').subject)
+      const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c), payer, uploader)
       return isAdopted ? response : refuseLostUpload(c)
     },
   }),

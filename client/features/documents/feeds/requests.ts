@@ -43,6 +43,7 @@ const REFUSALS = {
     'Name a post that you have read from the feed.',
   ],
   expired: ['rejected', 'the post has waited for longer than posts are kept', 'Post it again.'],
+  'no-file': ['rejected', "the edge does not have one of the post's files", 'Post it again.'],
 } as const
 
 export function refusalError(reason: keyof typeof REFUSALS): WaypostError {

@@ -95,7 +95,7 @@ export const WRITE_OUTCOME = t.union({
   behind: { count: t.u32 },
   /** The keys, or the socket's user, are no longer those with which the post was encrypted. */
   stale: {},
-  refused: { reason: t.oneOf('read-only', 'not-author', 'not-found', 'expired') },
+  refused: { reason: t.oneOf('read-only', 'not-author', 'not-found', 'expired', 'no-file') },
 })
 export type WriteOutcome = t.Infer<typeof WRITE_OUTCOME>
 
@@ -146,16 +146,22 @@ export type PostFields = NonNullable<ReturnType<typeof describePost>>
 export function describePost<Reference>(post: OpenedPost) {
   const values = post.body ? tryDecodeCbor(post.body) : []
   const [content, ...references] = values
-  if (values.length === 0 || !references.every(parseReference)) {
+  const files = references.map(parseReference)
+
+  // A post shows only the files that it owns, because no others would be deleted with it.
+  if (values.length === 0 || !files.every((file, at) => file && file.id === post.fileIds[at])) {
     return undefined
   }
+
+  const withSafeLabels = (reference: unknown, at: number) =>
+    ({ ...(reference as object), name: files[at]?.name, type: files[at]?.type }) as Reference
 
   return {
     id: postId(post),
     number: post.number,
     author: { id: post.author.id, userId: post.author.userId || undefined },
     content,
-    attachments: references as Reference[],
+    attachments: references.map(withSafeLabels),
     postedAt: new Date(post.postedAtMs),
     editedAt: post.editedAtMs > 0 ? new Date(post.editedAtMs) : undefined,
   }

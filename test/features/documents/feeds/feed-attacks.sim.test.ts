@@ -247,8 +247,7 @@ it('keeps a file for as long as its post, whatever another writer does', async (
 
   expect(await errorCode(bobsCopy.run((document) => document.detach(file)))).toBe('not-allowed')
   forge(bob, { fileIds: [file.id] })
-  await bob.post('thief')
-  await bob.run((feed) => feed.delete(bob.idOf('thief')))
+  expect(await errorCode(bob.post('thief'))).toBe('rejected')
   await ada.run((feed) => feed.edit(ada.idOf('photo'), 'edited'))
   await team.advance(MINUTE)
   expect([await download(), bob.feed.posts[0]?.attachments]).toEqual(['none', [file]])
@@ -256,6 +255,33 @@ it('keeps a file for as long as its post, whatever another writer does', async (
   await ada.run((feed) => feed.delete(ada.idOf('edited')))
   await team.advance(MINUTE)
   expect(await download()).toBe('not-found')
+})
+
+it("lets no post take another member's attachment, even after restoring it", async () => {
+  const { scene, bob, bobsCopy, forge } = await startChat()
+  const file = await scene.admin.run((document) => document.attach(createFile()))
+  forge(bob, { fileIds: [file.id] })
+  expect(await errorCode(bob.post('thief'))).toBe('rejected')
+
+  await bobsCopy.run((document) => document.detach(file))
+  await bobsCopy.run((document) => document.attach(file))
+  expect(await errorCode(bob.post('thief'))).toBe('rejected')
+  await scene.admin.run((document) => document.detach(file))
+})
+
+it('shows only the files that a post owns, with harmless names and types', async () => {
+  const { ada, bob, forge } = await startChat()
+  const labels = { name: { value: '../a\u202Efdp.exe' }, type: { value: 'text/html' } }
+  const files = [Object.defineProperties(createFile(), labels)]
+  await bob.run((feed) => feed.post('owned', { files }))
+  forge(bob, { fileIds: [] })
+  await bob.run((feed) => feed.post('not owned', { files }))
+  await ada.post('last')
+
+  expect(ada.feed.posts.map(({ attachments }) => attachments)).toMatchObject([
+    [{ name: '.._a_fdp.exe', type: 'application/octet-stream' }],
+    [],
+  ])
 })
 
 it('erases expired posts with their files, and a late repeat does not bring one back', async () => {
