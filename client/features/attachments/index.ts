@@ -93,7 +93,7 @@ export async function attachFile(
   checkFile('attach', file)
 
   const host = getFeatureHost(waypost, 'attachments')
-  const sealer = new FileSealer(host.suite, file, toAddress(newAttachmentId(host.suite), document))
+  const sealer = createSealer(host, file, document)
   const canQueue = enqueue !== undefined && file.size <= QUEUED_FILE_BYTES_MAX
   const startedAtMs = nowMs()
 
@@ -119,6 +119,10 @@ export async function attachFile(
       : { ...options, timeoutMs: Math.max(1, timeoutMs - elapsedMs) }
 
   return withinLimits(host, 'attach', limits, (signal) => enqueue(sealer, signal))
+}
+
+export function createSealer({ suite }: FeatureHost, file: Blob, document: OwningDocument) {
+  return new FileSealer(suite, file, toAddress(newAttachmentId(suite), document))
 }
 
 interface SealAndUploadOptions extends AttachmentUploadOptions {

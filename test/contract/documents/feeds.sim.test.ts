@@ -2,6 +2,7 @@
 
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
+import { createFile } from '../../features/documents/simulated-file.ts'
 import { DAY, errorCode, MINUTE, startTeam, type TeamOptions } from '../../sim/clients/team.ts'
 import { numbered, openFeedCopy } from './feed-copy.ts'
 
@@ -37,6 +38,53 @@ it('shows a post as pending, and then as stored under the same id, with nothing 
 
   const { id } = await ada.run((feed) => feed.post('hello'))
   expect(seen).toEqual([[[id, true]], [[id, false]]])
+})
+
+it.for([
+  ['persistent', {}],
+  ['ephemeral', { identity: undefined }],
+] as const)('shows a post with files at once, and keeps its order (%s)', async ([, options]) => {
+  const { team, bob } = await startChat()
+  team.device('cyd').latencyMs = 800
+  const cyd = await openFeedCopy(await team.device('cyd').open(options))
+
+  cyd.tab.start(() =>
+    Promise.all([cyd.feed.post('photo', { files: [createFile()] }), cyd.feed.post('caption')]),
+  )
+  await team.advance(300)
+  expect(cyd.texts).toEqual(['photo?', 'caption?'])
+  await bob.expectTexts(['photo', 'caption'])
+})
+
+it('keeps a post through a crash during its upload', async () => {
+  const { team, bob } = await startChat()
+  const device = team.device('cyd')
+  device.latencyMs = 800
+  const cyd = await openFeedCopy(await device.open())
+  cyd.tab.start(() => cyd.feed.post('photo', { files: [createFile()] }))
+  await team.advance(300)
+  device.crash()
+
+  await openFeedCopy(await device.open())
+  await bob.expectTexts(['photo'])
+  const file = bob.feed.posts[0]!.attachments[0]!
+  await bob.tab.run((waypost) => team.sdk.attachments.download(waypost, file))
+})
+
+it('refuses a post whose file exceeds the allowance, and sends the next', async () => {
+  const { team, ada, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.02' } })
+  const refusals: string[] = []
+  ada.feed.on('refused', ({ content }, { message }) => refusals.push(`${content}: ${message}`))
+  ada.tab.device.goOffline()
+  ada.tab.start(() => errorCode(ada.feed.post('video', { files: [createFile(2_000_000)] })))
+  await ada.expectTexts(['video?'])
+  await ada.queue('next')
+
+  ada.tab.device.goOnline()
+  await bob.expectTexts(['next'])
+  await team.advance(MINUTE)
+  expect(refusals).toEqual([expect.stringMatching(/^video: .*photo.png.*allowance/)])
+  expect([ada.texts, ada.feed.error]).toEqual([['next'], undefined])
 })
 
 it('lets authors edit and delete on any device, and moderators only delete', async () => {

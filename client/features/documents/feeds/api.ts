@@ -52,9 +52,8 @@ export interface Post<Content = unknown> {
 /** The options of `feed.post()`. */
 export interface PostOptions extends CallOptions {
   /**
-   * Up to ten files, which are deleted with the post. The post appears, and takes its place in your
-   * order, once they are uploaded or, during an outage, stored on this device. Until then, aborting
-   * `signal` or closing the room or document gives the post up, but closing the feed does not.
+   * Up to ten files of up to 64 MiB, which are deleted with the post. The post appears as soon as
+   * this device has encrypted them. Your later posts in this room or document wait for their upload.
    */
   readonly files?: readonly Blob[]
 }
@@ -97,7 +96,8 @@ export interface Feed<Content = unknown> extends Handle {
    * With a persistent identity it also survives a reload. It is sent even if its feed stays closed,
    * once the page has opened any feed.
    *
-   * @throws {WaypostError} `too-large` above 16 KiB, or `read-only` for a reader.
+   * @throws {WaypostError} `too-large` above 16 KiB, `read-only` for a reader, or `rejected` if the
+   * edge refuses a file, for example because it exceeds the allowance.
    * @example
    * await feed.post({ text: 'Hello' })
    */

@@ -1,12 +1,16 @@
 // What all feeds of one open document share: its connection, and the outbox of pending posts.
 //
-// 1. A post is stored on the device before it is sent, and stays until the edge has answered.
+// 1. A post is stored on the device with its files, and stays until the edge has answered.
 // 2. Posts are sent one at a time, oldest first, so they keep their order.
 // 3. Any tab may send any stored post at any time. The edge recognises a repeat by its anchor, so
 //    tabs need a lock only to move that.
 
 import { backoffMs, QUOTA_RETRY_MS } from '../../../../protocol/core/base/backoff.ts'
-import { hasErrorCode, type WaypostError } from '../../../../protocol/core/base/errors.ts'
+import {
+  type ErrorCode,
+  hasErrorCode,
+  WaypostError,
+} from '../../../../protocol/core/base/errors.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { tryDecode } from '../../../../protocol/core/base/formats/codec.ts'
 import { orAborted, SerialQueue, sleep } from '../../../../protocol/core/base/promises.ts'
@@ -28,6 +32,9 @@ import { FOLDERS } from '../storage/keys.ts'
 import { type Draft, FeedRequests } from './requests.ts'
 
 const RETRY_MS = { first: 100, max: 10_000 } as const
+
+/** A file may never fit the allowance, so we give its post up rather than hold up all later ones. */
+const FINAL_FILE_ERRORS: readonly ErrorCode[] = ['quota', 'too-large', 'read-only', 'damaged']
 
 /** How an open feed hears from us. */
 export interface FeedView {
@@ -73,6 +80,8 @@ export class DocumentFeeds {
   readonly views = new Set<FeedView>()
   /** By their keys in the storage. */
   readonly pending = new Map<string, Pending>()
+  /** New posts pass through here, so that none overtakes one whose files are being encrypted. */
+  readonly intake = new SerialQueue()
   /** Why the oldest pending post is held up, unless that is an outage. */
   error: WaypostError | undefined
   /** Called if the document closes with pending posts. */
@@ -252,7 +261,11 @@ export class DocumentFeeds {
 
     // Whoever sees the post must be able to download its files.
     if (pending.draft.fileIds.length > 0) {
-      await (await replica.loadFiles()).flush(replica.signal)
+      const cause = await (await replica.loadFiles()).uploadOnly(pending.draft.fileIds)
+      if (cause !== undefined) {
+        const isFinal = FINAL_FILE_ERRORS.includes(cause.code)
+        throw isFinal ? new WaypostError('rejected', cause.message, { cause: cause.cause }) : cause
+      }
     }
 
     for (;;) {

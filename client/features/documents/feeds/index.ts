@@ -61,15 +61,7 @@ export function openFeed(parent: object, name: string, options: FeedOptions = {}
   const feed = new OpenFeed(source, handle.resource, { name, schema, pageSize })
   const documentHandle = getOpenHandle(document, 'openFeed')
 
-  const release = async () => {
-    await feed.close()
-    if (isRoom) {
-      await documentHandle.close()
-    }
-  }
-
-  // An upload keeps the room's document open, but `close()` does not wait for it.
-  handle.resource.onEnd = () => (feed.uploads.size > 0 ? void feed.uploads.run(release) : release())
+  handle.resource.onEnd = () => feed.close(() => isRoom && documentHandle.close())
 
   // The feed reports the errors of a document that the application never sees.
   if (isRoom) {
@@ -82,7 +74,7 @@ export function openFeed(parent: object, name: string, options: FeedOptions = {}
 
   const calls = {
     post: (content: unknown, limits?: PostOptions) =>
-      handle.guard('post', limits, (guarded) => feed.post(content, guarded, limits?.signal)),
+      handle.guard('post', limits, (guarded) => feed.post(content, guarded)),
     edit: (id: string, content: unknown, limits?: CallOptions) =>
       handle.guard('edit', limits, (guarded) => feed.edit(id, content, guarded)),
     delete: (id: string, limits?: CallOptions) =>

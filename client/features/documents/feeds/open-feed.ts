@@ -10,6 +10,7 @@ import {
   tryDecodeCbor,
 } from '../../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue, withDeadline } from '../../../../protocol/core/base/promises.ts'
+import { QUEUED_FILE_BYTES_MAX } from '../../../../protocol/features/attachments/limits.ts'
 import {
   describePost,
   encodeBody,
@@ -76,8 +77,6 @@ export class OpenFeed implements FeedView {
     canModerate: false,
   }
 
-  readonly uploads = new SerialQueue()
-
   readonly #source: ApplicationDocument
   readonly #resource: Resource<FeedEvents>
   readonly #settings: Settings
@@ -137,6 +136,11 @@ export class OpenFeed implements FeedView {
     void sendInBackground(documents)
     feeds.onStranded = () => documents.syncInBackground({ hasUnsentWork: true })
 
+    // A post can have files during an outage, when it would be too late to download their code.
+    if (this.#settings.pageSize > 0) {
+      replica.loadFiles().catch(replica.host.report.failure('preparing for outages'))
+    }
+
     if (!closed.aborted) {
       feeds.views.add(this)
       replica.events.add('status', () => this.showState(), { signal: closed })
@@ -148,14 +152,23 @@ export class OpenFeed implements FeedView {
     return feeds
   }
 
-  async close(): Promise<void> {
+  /** Calls `release` once we no longer need the document, which an upload can delay for long. */
+  async close(release: () => unknown): Promise<void> {
     const feeds = this.#feeds
     feeds?.views.delete(this)
+    await feeds?.intake.settled()
 
     // A call of `post()` reports it if its post is still pending afterwards.
     if (feeds?.requests !== undefined && feeds.pending.size > 0) {
-      await withDeadline(Promise.allSettled([feeds.flush()]), CLOSE_WAIT_MS, () => {})
+      const sent = Promise.allSettled([feeds.flush()])
+      if (feeds.queue.some(({ draft }) => draft.fileIds.length > 0)) {
+        return void sent.then(release)
+      }
+
+      await withDeadline(sent, CLOSE_WAIT_MS, () => {})
     }
+
+    await release()
   }
 
   // ---- reading ----------------------------------------------------------------------------------
@@ -366,17 +379,22 @@ export class OpenFeed implements FeedView {
 
   // ---- the application's calls ------------------------------------------------------------------
 
-  /** Only `ownSignal`, which is the application's, stops an upload. Closing the feed does not. */
-  async post(value: unknown, { files = [], ...options }: PostOptions, ownSignal?: AbortSignal) {
+  async post(value: unknown, { files = [], ...options }: PostOptions) {
     if (!Array.isArray(files) || !files.every((file) => file instanceof Blob)) {
       throw new TypeError('post: files must be an array of File or Blob objects')
     }
     if (files.length > POST_FILES_MAX) {
       throw new RangeError(`post: a post can have at most ${POST_FILES_MAX} files`)
     }
+    if (files.some(({ size }) => size > QUEUED_FILE_BYTES_MAX)) {
+      const problem = `post: a file is larger than ${QUEUED_FILE_BYTES_MAX} bytes`
+      throw new WaypostError('too-large', problem, {
+        hint: 'Upload it with `document.attach()`, and post its reference.',
+      })
+    }
 
     const content = copyValue(value, 'post')
-    encodeBody('post', content) // Throws before any file is uploaded.
+    encodeBody('post', content) // Throws before any file is stored.
 
     return this.#call('post', options, async (feeds, signal) => {
       const { replica } = feeds
@@ -384,26 +402,21 @@ export class OpenFeed implements FeedView {
         throw refusalError('read-only')
       }
 
-      const add = (attachments: readonly Attachment[]) => {
-        const body = encodeBody('post', content, attachments)
-        const fileIds = attachments.map(({ id }) => id)
-        const draft = createDraft({ feed: this.name, body, fileIds, anchor: this.#window.count })
-        return { stored: feeds.add(draft, signal) }
-      }
-
-      const upload = async () => {
+      const add = async () => {
         const attachments: Attachment[] = []
-        const limits = { signal: AbortSignal.any([replica.signal, ownSignal ?? replica.signal]) }
 
         try {
           for (const file of files) {
-            attachments.push(await (await replica.loadFiles()).attach(file, limits))
+            attachments.push(await (await replica.loadFiles()).add(file))
           }
 
-          return add(attachments)
+          const body = encodeBody('post', content, attachments)
+          const fileIds = attachments.map(({ id }) => id)
+          const draft = createDraft({ feed: this.name, body, fileIds, anchor: this.#window.count })
+          return { stored: feeds.add(draft, signal) }
         } catch (error) {
           feeds.detach(attachments)
-          if (signal.aborted && !ownSignal?.aborted) {
+          if (signal.aborted) {
             reportUncaught(error) // The call has already ended.
           }
 
@@ -411,7 +424,7 @@ export class OpenFeed implements FeedView {
         }
       }
 
-      const { stored } = files.length > 0 ? await this.uploads.run(upload) : add([])
+      const { stored } = await feeds.intake.run(add)
       return stored
     })
   }

@@ -22,6 +22,7 @@ import {
   type AttachmentTransferOptions,
   attachFile,
   attachReference,
+  createSealer,
   type FileSealer,
   type OwningDocument,
   type QueuedFile,
@@ -279,6 +280,18 @@ export class QueuedFiles {
     }
   }
 
+  /** Stores a post's file on this device, so that its reference is known before its upload. */
+  add(file: Blob): Promise<Attachment> {
+    const { host, signal } = this.#replica
+    return this.#enqueue(createSealer(host, file, this.#owner), signal)
+  }
+
+  /** Uploads those of these files that still wait, and resolves to the first refusal, if any. */
+  async uploadOnly(ids: readonly string[]): Promise<WaypostError | undefined> {
+    await this.#uploadEach(({ id }) => ids.includes(id))
+    return ids.map((id) => this.#refusals.get(id)).find(Boolean)
+  }
+
   async #enqueue(sealer: FileSealer, signal: AbortSignal): Promise<Attachment> {
     const entry = await this.#queue.add(sealer)
 
@@ -361,8 +374,8 @@ export class QueuedFiles {
   }
 
   /** Rejects during an outage, but only records a refusal, so that the other files get a turn. */
-  async #uploadEach(): Promise<void> {
-    for (const entry of await this.#queue.list()) {
+  async #uploadEach(isWanted = (_: QueuedFile) => true): Promise<void> {
+    for (const entry of (await this.#queue.list()).filter(isWanted)) {
       this.#uploadCount += 1
 
       try {
