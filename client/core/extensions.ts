@@ -82,6 +82,8 @@ export interface Extensions extends UserHooks, MetricsHooks, DirectExtensions, S
    * are in a room with us.
    */
   readonly messageRouter?: MessageRouter
+  /** Returns the number of pending posts, which `status().unsent` includes. */
+  countPosts?(): number
   /** Called when the application has blocked or unblocked a peer. */
   onBlockChange?(): void
   /** Called when a client, perhaps this one, has connected to an open document at the edge. */

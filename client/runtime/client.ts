@@ -233,9 +233,10 @@ export class Client implements LinksListener {
     return this.closedError !== undefined
   }
 
-  /** Number of the application's reliable messages that have not been delivered yet. */
+  /** Number of the application's reliable messages and posts that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
+    const { messageRouter, countPosts } = this.features?.extensions ?? {}
+    let count = this.channels.unsent + (messageRouter?.unsent ?? 0) + (countPosts?.() ?? 0)
     for (const room of this.rooms.values()) {
       count += room.channels.unsent
     }

@@ -214,7 +214,7 @@ export interface Status {
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
   /**
    * Number of your reliable messages that have not reached a peer or a mailbox yet, including mail
-   * that is waiting in the outbox.
+   * that is waiting in the outbox, and the pending posts of rooms and documents with an open feed.
    */
   readonly unsent: number
   /** The client's links to other peers, each with its current path and round-trip time. */

@@ -162,6 +162,21 @@ it.for([1, 2, 3])(
   },
 )
 
+it('counts pending posts as unsent, also after a reload', async () => {
+  const { ada } = await startChat()
+  ada.tab.device.goOffline()
+  await ada.queue('a', 'b')
+  expect(await ada.tab.run((waypost) => waypost.status().unsent)).toBe(2)
+
+  const reloaded = await openFeedCopy(await ada.tab.reload())
+  const countUnsent = () => reloaded.tab.run((waypost) => waypost.status().unsent)
+  expect(await countUnsent()).toBe(2)
+
+  ada.tab.device.goOnline()
+  await reloaded.post('c')
+  expect(await countUnsent()).toBe(0)
+})
+
 it('sends the posts of a closed feed, and does not sign out before that', async () => {
   const { team, ada, bob } = await startChat()
   const { device } = ada.tab

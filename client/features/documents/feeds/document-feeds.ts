@@ -23,7 +23,7 @@ import {
   postId,
 } from '../../../../protocol/features/documents/feeds/posts.ts'
 import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
-import { documentIdInKey, oncePer, withLock } from '../../../host/index.ts'
+import { documentIdInKey, extendCore, oncePer, withLock } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import { reportUncaught } from '../local-document.ts'
 import type { OpenDocuments } from '../open-documents.ts'
@@ -56,14 +56,21 @@ interface Pending {
 
 export const getDocumentFeeds = oncePer((replica: Replica) => new DocumentFeeds(replica))
 
-/** Has the background sync send the posts of closed documents, from now on. */
-export const sendInBackground = oncePer((documents: OpenDocuments) => {
+/** From now on, has the client count pending posts, and send those of closed documents. */
+export const trackPosts = oncePer((documents: OpenDocuments) => {
   const { storage, report } = documents.host
+  const listOpen = () =>
+    [...documents.replicas].filter((replica) => replica.onFeedFrame).map(getDocumentFeeds)
+
+  extendCore(documents.host, {
+    countPosts: () =>
+      listOpen().reduce((sum, each) => sum + each.intake.size + each.pending.size, 0),
+  })
 
   const findStranded = async () => {
-    const sending = [...documents.replicas].filter((replica) => replica.onFeedFrame)
+    const sending = listOpen()
     const stored = await storage.list(FOLDERS.posts)
-    const isSent = (key: string) => sending.some((each) => getDocumentFeeds(each).pending.has(key))
+    const isSent = (key: string) => sending.some((each) => each.pending.has(key))
 
     return stored.filter(([key]) => !isSent(key)).map(([key]) => documentIdInKey(key))
   }

@@ -47,7 +47,7 @@ import {
   type DocumentFeeds,
   type FeedView,
   getDocumentFeeds,
-  sendInBackground,
+  trackPosts,
 } from './document-feeds.ts'
 import { createDraft, type FeedRequests, refusalError } from './requests.ts'
 
@@ -133,7 +133,7 @@ export class OpenFeed implements FeedView {
       this.#page = page
     }
 
-    void sendInBackground(documents)
+    void trackPosts(documents)
     feeds.onStranded = () => documents.syncInBackground({ hasUnsentWork: true })
 
     // A post can have files during an outage, when it would be too late to download their code.
