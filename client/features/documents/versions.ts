@@ -5,6 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { problemError, SyncFailure } from '../../../protocol/features/documents/problems.ts'
 import type { CallOptions } from '../../host/index.ts'
 import type { DocumentVersion } from './api.ts'
+import { readVersion } from './log/read-version.ts'
 import type { Replica } from './replica.ts'
 import { applyAsEdit, Doc, replayIntoDoc, restoringUpdate } from './yjs.ts'
 
@@ -25,7 +26,9 @@ export async function downloadVersion(
       await replica.until('versionAt', () => replica.status.isSynced, limits)
 
       try {
-        const stored = await replica.runAlone(async () => replica.connection?.readVersion(dateMs))
+        const stored = await replica.runAlone(
+          async () => replica.connection && readVersion(replica.connection, dateMs),
+        )
         if (stored !== undefined) {
           return stored
         }

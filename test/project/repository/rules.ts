@@ -172,6 +172,7 @@ const DOCUMENTS_FOR_SERVER = [
   'access.ts',
   'feeds/requests.ts',
   'log/connection.ts',
+  'log/read-version.ts',
   'members/membership.ts',
   'members/acl-changes.ts',
   'storage/keys.ts',

@@ -2,9 +2,8 @@
 // requests with answers, verifies and decrypts the entries that arrive, and encrypts and signs
 // those that leave. It decides nothing, and never looks into an update, so the backend uses it too.
 
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { concat, equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
-import { decode, encode, u64 } from '../../../../protocol/core/base/formats/codec.ts'
+import { encode } from '../../../../protocol/core/base/formats/codec.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../../../protocol/core/reconnecting-socket/types.ts'
@@ -27,8 +26,6 @@ import {
   parseDocumentFrame,
   READ_SUBPROTOCOL_PREFIX,
   RESULTS,
-  VERSION_PAGE,
-  type VersionPage,
 } from '../../../../protocol/features/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../../../protocol/features/documents/limits.ts'
 import { type Refusal, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
@@ -363,14 +360,14 @@ export class LogConnection {
     const toRow = async (entry: LogEntry, position: LogPosition, previous?: Uint8Array) => {
       const { hash, signer, schema } = entry
       const isEmpty = !decrypts || acl.isVoid(entry)
-      const update = isEmpty ? NO_BYTES : await this.#decrypt(entry, position.seq, rebuild)
+      const update = isEmpty ? NO_BYTES : await this.decrypt(entry, position.seq, rebuild)
 
       // A digest may be a view of the entry's bytes, which the row must not hold on to.
       const { seq, digest } = position
       return { seq, digest: digest.slice(), previous, source: { hash, signer, schema }, update }
     }
 
-    const checkpointEntry = await this.#verifyCheckpoint(page.checkpoint)
+    const checkpointEntry = await this.verifyCheckpoint(page.checkpoint)
     const checkpointEnd = checkpointEntry && readLogPosition(checkpointEntry)
     if (
       checkpointEnd &&
@@ -389,7 +386,7 @@ export class LogConnection {
     const isOwnCheckpoint = checkpointEntry !== undefined && this.#isOwnBlob(checkpointEntry)
     const [checkpoint, entries] = await Promise.all([
       checkpointEnd && toRow(checkpointEntry, checkpointEnd),
-      this.#verifyEdits(page.entries),
+      this.verifyEdits(page.entries),
     ])
 
     const edits: LogRow[] = []
@@ -406,62 +403,15 @@ export class LogConnection {
     return { checkpoint, edits, isOwnCheckpoint }
   }
 
-  /**
-   * Downloads the newest version that the edge had stored by this date. It keeps the edits of
-   * members that have been removed since, because their work was part of that version.
-   */
-  async readVersion(dateMs: number): Promise<{ updates: Uint8Array[]; savedAtMs: number }> {
-    let page = await this.#requestVersionPage(dateMs, 0)
-    let seq = page.after
-    const { checkpoint } = page
-
-    const checkpointEntry = await this.#verifyCheckpoint(checkpoint)
-    const updates = checkpointEntry ? [await this.#decrypt(checkpointEntry, seq)] : []
-
-    while (page.entries.length > 0) {
-      for (const entry of await this.#verifyEdits(page.entries)) {
-        seq += 1
-        updates.push(await this.#decrypt(entry, seq))
-      }
-
-      // Another checkpoint means that the log has been compacted meanwhile.
-      page = await this.#requestVersionPage(dateMs, seq)
-      if (!equalBytes(page.checkpoint, checkpoint)) {
-        throw new SyncFailure()
-      }
-    }
-
-    return { updates, savedAtMs: page.savedAtMs }
-  }
-
-  async #requestVersionPage(dateMs: number, afterSeq: number): Promise<VersionPage> {
-    const frame = documentFrame('readVersion', afterSeq, encode(u64, dateMs))
-    const { result, payload } = await this.request(frame, true)
-
-    // The edge has no other reason to refuse this request.
-    if (result !== 'ok') {
-      throw new WaypostError('not-allowed', 'only an admin can read earlier versions', {
-        hint: 'Check `document.role` first.',
-      })
-    }
-
-    if (payload.length === 0) {
-      const problem = 'the edge has no version of the document that is so old'
-      throw new WaypostError('not-found', problem, { hint: 'Try a later date.' })
-    }
-
-    return decode(VERSION_PAGE, payload)
-  }
-
   /** Resolves to undefined if there is no checkpoint. */
-  async #verifyCheckpoint(bytes: Uint8Array): Promise<LogEntry | undefined> {
+  async verifyCheckpoint(bytes: Uint8Array): Promise<LogEntry | undefined> {
     const encoded = bytes.length > 0 ? [bytes] : []
     const [entry] = await this.#verify(encoded, ({ kind }) => kind === 'checkpoint')
 
     return entry
   }
 
-  #verifyEdits(encoded: readonly Uint8Array[]): Promise<LogEntry[]> {
+  verifyEdits(encoded: readonly Uint8Array[]): Promise<LogEntry[]> {
     return this.#verify(encoded, isEdit)
   }
 
@@ -484,7 +434,7 @@ export class LogConnection {
    * Every member treats content that does not decrypt as empty, so that it cannot block the log.
    * `rebuild` returns what a checkpoint should contain, if we can tell.
    */
-  async #decrypt(
+  async decrypt(
     entry: LogEntry,
     seq: number,
     rebuild?: (lastSeq: number) => Uint8Array | undefined,

@@ -64,6 +64,7 @@ import {
   openLogSocket,
   type Upload,
 } from '../../documents/log/connection.ts'
+import { readVersion } from '../../documents/log/read-version.ts'
 import { AclChanges } from '../../documents/members/acl-changes.ts'
 import { Membership } from '../../documents/members/membership.ts'
 import { FOLDERS } from '../../documents/storage/keys.ts'
@@ -230,7 +231,7 @@ export class RoomLog {
   /** Resolves to the newest version that the edge had stored by this date. Rejects if none. */
   readAt(date: Date): Promise<DocumentLog> {
     return this.#callAfterRoundTrip('readDocument', async (connection) => {
-      const { updates } = await connection.readVersion(date.getTime())
+      const { updates } = await readVersion(connection, date.getTime())
       return { updates }
     })
   }
