@@ -16,9 +16,10 @@ import {
   parseDocumentFrame,
 } from '../../../../protocol/features/documents/frames.ts'
 import { type FeedCopy, numbered, openFeedCopy } from '../../../contract/documents/feed-copy.ts'
-import type { DocumentCopy } from '../../../sim/clients/document-copy.ts'
+import { type DocumentCopy, openCopy } from '../../../sim/clients/document-copy.ts'
 import { DAY, errorCode, MINUTE, startTeam } from '../../../sim/clients/team.ts'
-import { frameKind, type SceneOptions, startScene } from '../scene.ts'
+import { HostileClient } from '../hostile-client.ts'
+import { frameKind, Scene, type SceneOptions, startScene } from '../scene.ts'
 import { createFile } from '../simulated-file.ts'
 
 const openChat = ({ tab, document }: DocumentCopy, options = {}) =>
@@ -71,6 +72,23 @@ it("shows no copy of another's ciphertext, and stores no post under another's na
   await ada.post('next')
   expect(ada.texts).toEqual(['mine', 'next'])
   expect(listRows().map(({ author }) => author.userId)).toEqual(['ada', 'bob', 'ada'])
+})
+
+it("takes no post from a stranger who has a member's key, on an edge without logins", async () => {
+  const scene = await Scene.start({ vars: { TOKEN_SECRET: undefined, BACKEND_SECRET: undefined } })
+  const copy = await openCopy(await scene.openTab('ada', { token: undefined }), 'notes')
+  scene.id = copy.document.id
+  const ada = await openChat(copy)
+  await ada.post('mine')
+
+  const tab = await scene.openTab('puppet', { token: undefined })
+  const puppet = await HostileClient.open(scene, tab, await scene.keysOf(ada.tab))
+  const name = { feed: 'chat', tag: 'A'.repeat(12), author: { id: tab.waypost.id, userId: '' } }
+  const content = { fileIds: [], epoch: 0, sealed: new Uint8Array(40) }
+  const post = encode(FEED_WRITE, { kind: 'post', ...name, ...content, anchor: 1, ageMs: 0 })
+
+  expect(await puppet.request(documentFrame('writeFeed', 0, post))).toBe('stale')
+  expect(await ada.post('next')).toMatchObject([{ number: 2 }])
 })
 
 it('stores a pending post although another member has taken its tag', async () => {
