@@ -153,7 +153,11 @@ export class FeedStore {
       return { kind: 'refused', reason: 'not-found' }
     }
 
-    if (!isSameAuthor(post.author, writer.self) && !(kind === 'delete' && writer.canModerate)) {
+    // A post keeps its author's peer id, which others may have verified, so no other key may edit it.
+    const isOwn = isSameAuthor(post.author, writer.self)
+    const hasSameKey = post.author.id === writer.self.id
+    const isAllowed = kind === 'edit' ? isOwn && hasSameKey : isOwn || writer.canModerate
+    if (!isAllowed) {
       return { kind: 'refused', reason: 'not-author' }
     }
 

@@ -107,6 +107,17 @@ it('lets authors edit and delete on any device, and moderators only delete', asy
   expect(bob.feed.posts[0]?.editedAt).toBeDefined()
 })
 
+it("lets a user's other key delete their post, but not rewrite it under the first key's id", async () => {
+  const { team, ada } = await startChat()
+  await ada.post('pay 10')
+  const other = await openFeedCopy(await team.device('ada', 'other').open({ identity: undefined }))
+  const id = ada.idOf('pay 10')
+
+  expect(await errorCode(other.run((feed) => feed.edit(id, 'pay 9999')))).toBe('not-allowed')
+  await other.run((feed) => feed.delete(id))
+  await ada.expectTexts([])
+})
+
 it('tells a device that was offline of edits and deletions, also in older pages', async () => {
   const { team, ada } = await startChat()
   await ada.post(...numbered(1, 6))

@@ -105,8 +105,8 @@ export interface Feed<Content = unknown> extends Handle {
   /**
    * Replaces the content of one of your own posts in `posts`. This needs the edge.
    *
-   * @throws {WaypostError} `not-allowed` for another's post, `not-found` if it is deleted, pending
-   * or not loaded, or `timeout` without the edge.
+   * @throws {WaypostError} `not-allowed` unless this identity has made the post, `not-found` if it is
+   * deleted, pending or not loaded, or `timeout` without the edge.
    * @example
    * const { id } = await feed.post({ text: 'Helo' })
    * await feed.edit(id, { text: 'Hello' })

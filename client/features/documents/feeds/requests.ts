@@ -34,7 +34,7 @@ const REFUSALS = {
   'read-only': ['read-only', 'this user may only read the feed', 'Check `feed.canPost` first.'],
   'not-author': [
     'not-allowed',
-    'only its author can edit a post, and only its author or a moderator can delete it',
+    'only the identity that made a post can edit it, and only its author or a moderator can delete it',
     'Check `post.isOwn` and `feed.canModerate` first.',
   ],
   'not-found': [
