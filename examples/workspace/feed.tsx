@@ -98,14 +98,17 @@ export function Unread({ parent, id, isOpen }: { parent: Parent; id: string; isO
   const counts = seen?.state === 'loading' ? undefined : seen?.doc.getMap<number>('counts')
   const seenCount = useContent(seen, () => counts?.get(id)) ?? 0
 
+  // During an outage, the page that `Messages` shows can be older than the count.
+  const shown = useFeed(parent, isOpen ? FEED : undefined)
+
   useEffect(() => {
-    if (!isOpen || feed === undefined || counts === undefined) {
+    if (shown === undefined || feed === undefined || counts === undefined) {
       return
     }
 
     const markRead = () => {
-      if (feed.state !== 'closed' && feed.count > (counts.get(id) ?? 0)) {
-        counts.set(id, feed.count)
+      if (feed.state !== 'closed' && shown.count > (counts.get(id) ?? 0)) {
+        counts.set(id, shown.count)
       }
     }
 
@@ -114,7 +117,7 @@ export function Unread({ parent, id, isOpen }: { parent: Parent; id: string; isO
       document.removeEventListener('visibilitychange', markRead)
       markRead()
     }
-  }, [isOpen, feed, counts, id])
+  }, [shown, feed, counts, id])
 
   const unread = feed && counts && !isOpen ? feed.count - seenCount : 0
   return unread > 0 && <span className="badge">{unread} new</span>
