@@ -1,5 +1,6 @@
 // The calls with which the application's server reads and writes the feeds of rooms.
 
+import { inertType, safeFileName } from '../../../protocol/core/base/file-labels.ts'
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import type { Attachment } from '../attachments/index.ts'
 import type { Post } from '../documents/feeds/index.ts'
@@ -55,8 +56,14 @@ export function feedCalls(transport: Transport): FeedCalls {
       checkRoomName(room)
       const page = await transport.runJob('readPosts', { room, feed, options: options ?? {} })
       const posts = page.posts.map((post) => {
-        const [content, ...attachments] = decodeCbor(post.content)
-        return { ...post, content, attachments: attachments as Attachment[] }
+        const [content, ...references] = decodeCbor(post.content)
+        const attachments = (references as Attachment[]).map((file) => ({
+          ...file,
+          name: safeFileName(file.name),
+          type: inertType(file.type),
+        }))
+
+        return { ...post, content, attachments }
       })
 
       return { ...page, posts }
