@@ -529,7 +529,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     } else if (this.#canSeal) {
       this.#enqueueDueParts(nowMs)
       this.#consultObserver(nowMs)
-      this.#transmit()
+      this.#transmit(nowMs)
     }
 
     this.#outgoing.clear()
@@ -646,9 +646,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   /** Packs the queued parts. A lost piece loses its whole packet, so datagrams do not share one. */
-  #transmit(): void {
+  #transmit(nowMs: number): void {
     for (const { parts, ...route } of this.#outgoing.values()) {
-      const bytesMax = route.via === 'direct' ? DIRECT_PACKET_BYTES : PACKET_BYTES_MAX
+      const bytesMax = this.#packetBytesMax(route, nowMs)
       let packet: Writer | undefined
       const packets: Writer[] = []
 
@@ -667,6 +667,18 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         this.#effects.push({ kind: 'transmit', ...route, packet: writer.done() })
       }
     }
+  }
+
+  /** Each packet is encrypted and acknowledged, so on a fast path messages share larger ones. */
+  #packetBytesMax({ via, channel }: Route, nowMs: number): number {
+    if (via !== 'direct') {
+      return PACKET_BYTES_MAX
+    }
+
+    const lanes =
+      channel === 'control' ? [...this.#lanes].filter(([name]) => name !== 'streams') : []
+    const sizes = lanes.map(([, { flow }]) => flow.fragmentBytes(via, nowMs))
+    return Math.max(DIRECT_PACKET_BYTES, ...sizes)
   }
 }
 

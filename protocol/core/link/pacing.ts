@@ -58,19 +58,27 @@ export class MessageFlow extends Flow {
 
   /** Returns the largest size of the next fragment, or 0 if that has to wait. */
   nextFragmentBytes(via: PathName, isOvertaking: boolean, nowMs: number): number {
-    const { hasPriorities } = this
-    const queueMs = hasPriorities && nowMs >= this.#crowdedUntilMs ? QUEUE_MS : LONG_QUEUE_MS
-    const pacedBytes = this.pacedBytes(this.#shortestRoundTripMs, queueMs)
+    const floorBytes = this.hasPriorities
+      ? FRAGMENTS_IN_FLIGHT_MIN * FRAGMENT_BYTES_MIN[via]
+      : UNPRIORITIZED_BYTES_MIN
 
-    const bytesMin = FRAGMENT_BYTES_MIN[via]
-    const floorBytes = hasPriorities ? FRAGMENTS_IN_FLIGHT_MIN * bytesMin : UNPRIORITIZED_BYTES_MIN
-    if (this.bytesInFlight >= this.#gain * Math.max(floorBytes, pacedBytes)) {
+    if (this.bytesInFlight >= this.#gain * Math.max(floorBytes, this.#allowedBytes(nowMs))) {
       // If it waited for room, it would share its packet with what it has overtaken.
       return isOvertaking ? BUSY_BYTES : 0
     }
 
-    const bytes = Math.floor(pacedBytes / FRAGMENTS_IN_FLIGHT)
-    return Math.min(Math.max(bytesMin, bytes), FRAGMENT_BYTES_MAX)
+    return this.fragmentBytes(via, nowMs)
+  }
+
+  /** Returns how much may travel as one piece, which is more on a faster path. */
+  fragmentBytes(via: PathName, nowMs: number): number {
+    const bytes = Math.floor(this.#allowedBytes(nowMs) / FRAGMENTS_IN_FLIGHT)
+    return Math.min(Math.max(FRAGMENT_BYTES_MIN[via], bytes), FRAGMENT_BYTES_MAX)
+  }
+
+  #allowedBytes(nowMs: number): number {
+    const queueMs = this.hasPriorities && nowMs >= this.#crowdedUntilMs ? QUEUE_MS : LONG_QUEUE_MS
+    return this.pacedBytes(this.#shortestRoundTripMs, queueMs)
   }
 
   /** Call this when the carrier may be another one. */
