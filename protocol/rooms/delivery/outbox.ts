@@ -99,6 +99,8 @@ interface Recipient<Member> {
   lateNumber: number
   /** The numbers of our messages to it alone that have no outcome yet. */
   readonly unsettled: Map<Priority, number[]>
+  /** What its link is sending right now. A slow one can hold more than we keep. */
+  readonly sending: Set<Broadcast<Member>>
   /** How often we have repeated each broadcast at its request. */
   readonly repeats: WeakMap<Broadcast<Member>, number>
 }
@@ -123,8 +125,6 @@ interface Broadcast<Member> {
   readonly call: PromiseWithResolvers<PathName>
   /** Those who must acknowledge it, unless the log takes it. */
   readonly waitsFor: Set<Recipient<Member>>
-  /** Those to whom a link is sending it right now. */
-  readonly sendingTo: Set<Recipient<Member>>
   /** Undefined until it is sealed. `logFrame` is the same, or the notice. */
   frame?: Uint8Array
   logFrame?: Uint8Array
@@ -183,6 +183,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       knowsAlias: false,
       lateNumber: 0,
       unsettled: new Map(),
+      sending: new Set(),
       repeats: new WeakMap(),
     })
   }
@@ -383,7 +384,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       isRedundant,
       call,
       waitsFor,
-      sendingTo: new Set(),
       log: isOversized || isRedundant || waitsFor.size === 0 ? 'needed' : 'unneeded',
       ticks: 0,
     }
@@ -399,13 +399,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       return undefined
     }
 
-    const { firstNumber, unsettled, repeats } = recipient
-    const mayStillArrive = (broadcast: Broadcast<Member>) =>
-      broadcast.sendingTo.has(recipient) || (repeats.get(broadcast) ?? 0) < REPEATS_MAX
+    const { firstNumber, unsettled, sending, repeats } = recipient
+    const repeatable = [...this.#kept.values(), ...this.#pending.values()].filter(
+      (broadcast) => (repeats.get(broadcast) ?? 0) < REPEATS_MAX,
+    )
 
-    const available = [...this.#kept.values(), ...this.#pending.values()]
+    const available = [...new Set([...sending, ...repeatable])]
       .filter(({ place }) => place.mark.number >= Math.max(from, firstNumber))
-      .filter(mayStillArrive)
       .sort((one, other) => one.place.mark.number - other.place.mark.number)
 
     for (const broadcast of available) {
@@ -497,13 +497,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   #sendTo(broadcast: Broadcast<Member>, recipient: Recipient<Member>, how: SendOptions | 'asked') {
-    const { place, frame, sendingTo, waitsFor } = broadcast
-    if (frame === undefined || sendingTo.has(recipient)) {
+    const { place, frame, waitsFor } = broadcast
+    if (frame === undefined || recipient.sending.has(broadcast)) {
       return
     }
 
     broadcast.hasLeft = true
-    sendingTo.add(recipient)
+    recipient.sending.add(broadcast)
 
     if (how === 'asked') {
       recipient.repeats.set(broadcast, (recipient.repeats.get(broadcast) ?? 0) + 1)
@@ -516,13 +516,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
         }
 
         this.#quietTicks = 0
-        sendingTo.delete(recipient)
+        recipient.sending.delete(broadcast)
         waitsFor.delete(recipient)
         broadcast.via ??= via
         this.#finishIfDone(broadcast)
       },
       (error: WaypostError) => {
-        sendingTo.delete(recipient)
+        recipient.sending.delete(broadcast)
         this.#giveUpOn(broadcast, recipient, error)
       },
     )

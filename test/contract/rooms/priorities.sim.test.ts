@@ -90,6 +90,23 @@ it('a critical broadcast overtakes in a large room, whose members miss nothing',
   expect(sentBytesOf(ada) - bytesBefore).toBeLessThan(1.1 * LOAD_BYTES)
 })
 
+it('a slow member misses none of the broadcasts that a critical one has overtaken', async () => {
+  const { ada, bob } = await fillRoom(team, 3, DIRECT)
+
+  // The log confirms the whole load long before either of its copies has reached Bob.
+  const { bytesPerSecond } = ada.tab.page.uplink
+  saturate(ada, 60, 'low')
+  ada.tab.page.uplink.bytesPerSecond = bytesPerSecond
+  ada.tab.page.directUplink.bytesPerSecond = UPLINK_BYTES_PER_SECOND / 4
+  bob.tab.page.downStalledUntilMs = team.world.nowMs + 15 * SECOND
+  await team.advance(3 * SECOND)
+
+  watch(ada.tab, () => ada.chat.send('alarm', { priority: 'critical' }))
+  await team.advance(2 * MINUTE)
+
+  expect(loadOf(bob)).toEqual(numbers(60))
+})
+
 describe.each(['one peer', 'a room'])('a critical message to %s', (whom) => {
   function sendAlarm(from: Member, to: Member) {
     const audience = whom === 'a room' ? {} : { to: to.id }
