@@ -24,6 +24,8 @@ export class DirectWatch {
   roundTripMs: number | undefined
   /** Undefined while the carrier answers. */
   silentSinceMs: number | undefined
+  /** True while the next answer may have to wait behind messages. */
+  isBusy = false
 
   readonly #settings: LinkSettings
   readonly #isHeld: () => boolean
@@ -31,7 +33,6 @@ export class DirectWatch {
   #answeredAtMs: number
   #usedAtMs: number
   #unansweredPings = 0
-  #isBusy = false
 
   /** A carrier that a feature holds never counts as idle. */
   constructor(settings: LinkSettings, isHeld: () => boolean, nowMs: number) {
@@ -51,7 +52,7 @@ export class DirectWatch {
     }
 
     if (this.#unansweredPings > 0 || this.#usedAtMs > this.#pingedAtMs) {
-      return Math.max(this.#isBusy ? BUSY_PING_MS : SENDING_PING_MS, 1.5 * (this.roundTripMs ?? 0))
+      return Math.max(this.isBusy ? BUSY_PING_MS : SENDING_PING_MS, 1.5 * (this.roundTripMs ?? 0))
     }
 
     const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
@@ -69,9 +70,8 @@ export class DirectWatch {
     this.#usedAtMs = nowMs
   }
 
-  /** Call this when the next answer may have to wait behind messages. */
   onBusy(): void {
-    this.#isBusy = true
+    this.isBusy = true
   }
 
   /** Returns true if a ping is due, and counts it as sent. */
@@ -97,7 +97,7 @@ export class DirectWatch {
   onAnswer(nowMs: number, roundTripMs?: number): void {
     this.#answeredAtMs = nowMs
     this.#unansweredPings = 0
-    this.#isBusy = false
+    this.isBusy = false
     this.silentSinceMs = undefined
 
     // An answer may have waited for a frozen page, so a single one must not count for too much.

@@ -19,6 +19,7 @@ export class LinkedPair {
   readonly b = this.#createMachine()
   nowMs = 1_000
   roundTripMs: Record<PathName, number>
+  directBytesPerMs = Number.POSITIVE_INFINITY
   repeatsDatagrams = false
   passes: (transmission: Transmission, from: LinkMachine) => boolean = () => true
   /** The paths by which messages have reached `b`, and the number of its datagrams. */
@@ -107,7 +108,8 @@ export class LinkedPair {
 
     if (this.passes(transmission, from)) {
       const ahead = this.#inFlight.findLast((packet) => packet.to === to && packet.via === via)
-      const atMs = Math.max(ahead?.atMs ?? 0, this.nowMs + this.roundTripMs[via] / 2)
+      const sendingMs = via === 'direct' ? Math.floor(bytes.length / this.directBytesPerMs) : 0
+      const atMs = Math.max(ahead?.atMs ?? 0, this.nowMs + this.roundTripMs[via] / 2) + sendingMs
       this.#inFlight.push({ atMs, to, via, bytes })
     }
   }

@@ -92,6 +92,16 @@ describe('the choice of a path', () => {
     expect(pair.delivered).toEqual(['direct'])
   })
 
+  it('stays on a slow direct path whose pings wait behind its own messages', () => {
+    const pair = new LinkedPair(60, 100)
+    const relayed = countRelayed(pair)
+    pair.directBytesPerMs = 500 / 8
+    pair.send(2_000_000)
+    pair.wait(25_000)
+
+    expect(relayed()).toBe(0)
+  })
+
   it('lets a critical message take the direct path too while the relay is chosen', () => {
     const pair = new LinkedPair(300, 100)
     pair.passes = ({ via }) => via === 'direct'

@@ -137,6 +137,13 @@ export class PathChoice {
     }
   }
 
+  /** A slow path is full far below the rate of bulk, and its pings then measure our own queue. */
+  onDirectBusy(nowMs: number): void {
+    if (this.path === 'direct') {
+      this.#forceDirectUntil(nowMs + BULK_HOLD_MS)
+    }
+  }
+
   /** Records that a frame which expects a response was sent on the relay. */
   onRelaySent(nowMs: number): void {
     if (this.path === 'relay') {

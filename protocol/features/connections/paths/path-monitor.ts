@@ -79,6 +79,10 @@ export class PathMonitor implements LinkObserver {
   takeParts(isRelayUp: boolean, nowMs: number): [PathName, Part][] {
     const parts = this.#copies.splice(0).map((copy): [PathName, Part] => ['direct', copy])
 
+    if (this.#direct.isBusy) {
+      this.#choice.onDirectBusy(nowMs)
+    }
+
     // High jitter suggests loss. Adding it makes a comparison, which measures the loss, more
     // likely.
     const { roundTripMs, silentSinceMs } = this.#direct
