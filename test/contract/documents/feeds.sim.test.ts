@@ -235,6 +235,16 @@ it('fills a page although the newest posts fail the schema', async () => {
   await cyd.expectTexts(['1', '2', '3'])
 })
 
+it('refuses to post or edit what its own schema would hide', async () => {
+  const { ada } = await startChat()
+  const strict = await openFeedCopy(ada.tab, { schema: v.pipe(v.string(), v.digits()) })
+  await strict.post('1')
+
+  await expect(strict.post('one')).rejects.toThrow('does not match the schema: Invalid digits')
+  await expect(strict.run((feed) => feed.edit(strict.idOf('1'), 'one'))).rejects.toThrow('schema')
+  expect([strict.texts, strict.feed.count]).toEqual([['1'], 1])
+})
+
 it('forgets posts after FEED_RETENTION_MS, also offline, and keeps counting', async () => {
   const { team, ada, bob } = await startChat({ vars: { FEED_RETENTION_MS: 7 * DAY } })
   await ada.post('one', 'two')

@@ -13,7 +13,10 @@ import type { Attachment } from '../../attachments/index.ts'
 
 /** The options of `openFeed()`. */
 export interface FeedOptions<Content = unknown> extends HandleOptions {
-  /** Gives the content its type. Posts that do not match it are left out of `posts`. */
+  /**
+   * Gives the content its type. Posts that do not match it are left out of `posts`, and `post()`
+   * and `edit()` reject such content with a `TypeError`.
+   */
   readonly schema?: Schema<Content>
   /**
    * How many posts to load at first, and with each `loadOlder()`, up to 200. With 0, the feed

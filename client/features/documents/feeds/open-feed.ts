@@ -406,6 +406,7 @@ export class OpenFeed implements FeedView {
         const attachments: Attachment[] = []
 
         try {
+          await this.#checkContent('post', content)
           for (const file of files) {
             attachments.push(await (await replica.loadFiles()).add(file))
           }
@@ -432,7 +433,20 @@ export class OpenFeed implements FeedView {
   async edit(id: string, content: unknown, options: CallOptions): Promise<void> {
     const { post, shown } = this.#find(id)
     const body = encodeBody('edit', content, shown?.attachments)
-    return this.#change('edit', options, (requests) => requests.edit(this.name, post, body))
+
+    return this.#change('edit', options, async (requests) => {
+      await this.#checkContent('edit', tryDecodeCbor(body)[0])
+      await requests.edit(this.name, post, body)
+    })
+  }
+
+  /** Nobody would ever see content that fails the schema, not even its author. */
+  async #checkContent(what: string, content: unknown): Promise<void> {
+    const { issues } = await runSchema(this.#settings.schema, content)
+    if (issues) {
+      const reason = (issues as { message?: string }[])[0]?.message
+      throw new TypeError(`${what}: the content does not match the schema: ${reason}`)
+    }
   }
 
   async delete(id: string, options: CallOptions): Promise<void> {
