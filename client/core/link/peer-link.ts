@@ -196,6 +196,12 @@ export class PeerLink implements Endpoint {
       admitsKeys: ({ source }) => !this.isClosed && owner.admitsKeys(source ?? this.id),
       onPacket: (bytes, via) => {
         owner.counts.receivedBytes += bytes.length
+
+        // A large message can be under way for minutes between its call and its delivery.
+        if (this.#machine.direct?.isBusy) {
+          this.usedAtMs = nowMs()
+        }
+
         if (!this.isClosed) {
           this.#dispatch({ kind: 'packet', via, bytes })
           this.#limitFragments()

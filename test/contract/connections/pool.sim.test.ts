@@ -90,6 +90,25 @@ it('relays a further partner while all links are in use, and connects it later',
   await expectDirectLinks(ada, [...partners.slice(1), newcomer])
 })
 
+it('keeps a link that has been sending one message for minutes', async () => {
+  const { ada, partners, newcomer } = await useAllLinks()
+  const [bob, ...others] = partners as [Member, ...Member[]]
+  ada.page.directUplink.bytesPerSecond = 60_000
+
+  await scene.run(ada, () => {
+    const options = { to: bob.waypost.id, priority: 'low', timeoutMs: 300_000 } as const
+    void ada.room.channel('chat').send(new Uint8Array(8_000_000), options)
+  })
+  await scene.wait(5_000)
+  for (const partner of others) {
+    await send(partner, ada)
+  }
+
+  await scene.wait(UNTIL_IDLE_MS)
+  await send(ada, newcomer)
+  await expectDirectLinks(ada, [bob, ...others.slice(1), newcomer])
+})
+
 it('keeps a link that has an open stream, or on which messages only arrive', async () => {
   const { ada, partners, newcomer } = await useAllLinks()
   const [bob, cy, dan] = partners as [Member, Member, Member]
