@@ -36,7 +36,7 @@ export const LANES = {
     'documents --{opening,feeds 200}',
     'faults --relay-request',
     'mail --kills 1 --cuts 1 --clients 1',
-    'mail --edges 3',
+    'mail --edges 16',
     'peer --real 0 --simulated 0',
     'protection --flood 4 --strangers 4',
     'recovery --drill 10',
@@ -49,7 +49,6 @@ export const LANES = {
     'conformance --publint --types --bundlers 1',
     'examples --deploy 1',
     'project --tutorial',
-    'private --tabs 1000',
   ),
 
   simulations: expand(

@@ -31,7 +31,7 @@ export const runs: LongRuns = {
   },
   /**
    * Kills one of two edges while clients send messages over links and by mail. The size is the
-   * number of clients.
+   * number of clients, and at least 16, because mail goes to another room of eight.
    */
   edges: { size: 200, run: (clients, { print }) => killEdges({ clients, kills: 1, print }) },
 }

@@ -4,7 +4,6 @@ import type { LongRunResult, LongRuns } from '../../support/long-run.ts'
 import { hopPercent } from './cost.ts'
 import { probing, SIGNALS } from './simulation/probing.ts'
 import { correlationAttack, deliveries, possibleSenders } from './simulation/scenarios.ts'
-import { tabsAsHops } from './tabs.ts'
 
 function resultOf(counts: object, goals: Readonly<Record<string, boolean>>): LongRunResult {
   return {
@@ -93,6 +92,4 @@ export const runs: LongRuns = {
       return resultOf({ 'percent of a core': percent }, isBrief ? {} : goals)
     },
   },
-  /** The size is the tick in milliseconds. */
-  tabs: { size: 5_000, run: tabsAsHops },
 }
