@@ -63,6 +63,7 @@ it('shows a newcomer an earlier post with its author and its file', async () => 
 
   bob = await logIn('bob')
   await shows(bob, 'ada: Welcome')
+  await bob.getByRole('button', { name: 'plan.txt' }).click()
   const link = bob.getByRole('link', { name: 'plan.txt' })
   const download = async ({ href }: HTMLAnchorElement) => (await fetch(href)).text()
   expect(await link.evaluate(download)).toBe('Ship it')
