@@ -102,7 +102,6 @@ it.for(['with', 'without'])(
     const expected = [
       {
         text: 'Hi',
-        raw: 'Hi',
         from: ada.contact,
         id,
         via,
