@@ -69,11 +69,18 @@ export function getApplicationDocument(handle: object, caller: string): Applicat
 export function createRoomDocument<Presence extends object>(
   room: Room<Presence>,
   options: DocumentOptions,
+  { isForFeed = false } = {},
 ): RoomDocument<Presence> {
   const { waypost, name, password } = getAppRoom(room, 'openDocument')
   const settings = checkSettings('openDocument', options, OPTION_NAMES)
   const target = { room: name, password }
-  const { source, lifetime } = addHandle(waypost, target, target, settings)
+  const { source, lifetime, isLaterCall } = addHandle(waypost, target, target, settings)
+  const { local } = source
+
+  local.isOnlyForFeeds = isForFeed && (!isLaterCall || local.isOnlyForFeeds)
+  if (local.isDamaged) {
+    local.onChange()
+  }
 
   const released = new AbortController()
   const handle = exposeHandle(source, lifetime, options, { room }, () => released.abort())
@@ -215,7 +222,7 @@ function addHandle(
     lifetime.ownOpening = source.engine && applying
   }
 
-  return { source, lifetime }
+  return { source, lifetime, isLaterCall }
 }
 
 /** Adds what all documents have to the members of one kind. */

@@ -57,6 +57,9 @@ export class LocalDocument implements ContentView {
   /** True once the unsent edits have been given up, in any tab. */
   isDiscarded = false
 
+  /** True until the application gets the Y.Doc, if a room's feed has opened the document. */
+  isOnlyForFeeds = false
+
   // The owner sets these: first the application's document, and then its replica.
 
   /** Called whenever anything that `ContentView` shows may have changed. */
@@ -149,7 +152,7 @@ export class LocalDocument implements ContentView {
    * `onChange`. Returns true if they may be new.
    */
   apply(updates: readonly Uint8Array[], onChange?: (update: Uint8Array) => void): boolean {
-    if (this.#isClosed || updates.length === 0) {
+    if (this.#isClosed || this.isDamaged || updates.length === 0) {
       return false
     }
 

@@ -1126,7 +1126,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   /** Returns a problem that reconnecting cannot solve. */
   #findPermanentProblem(): DocumentProblem | undefined {
-    const { isDiscarded, hasDiverged, isDamaged } = this.#options.content
+    const { isDiscarded, hasDiverged, isDamaged, isOnlyForFeeds } = this.#options.content
     const { role } = this.#members
 
     if (this.#failure?.problem === 'deleted') {
@@ -1139,7 +1139,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return 'discarded'
     }
 
-    return isDamaged ? 'damaged' : undefined
+    return isDamaged && !isOnlyForFeeds ? 'damaged' : undefined
   }
 
   /** Returns why we cannot append our edits. */

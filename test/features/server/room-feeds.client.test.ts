@@ -3,6 +3,8 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { attachments } from '../../../client/attachments.ts'
 import { type Feed, openFeed } from '../../../client/features/documents/feeds/index.ts'
+import { getApplicationDocument } from '../../../client/features/documents/handles.ts'
+import { openDocument } from '../../../client/features/documents/index.ts'
 import {
   type Access,
   createBackend,
@@ -13,6 +15,7 @@ import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { Webhook } from '../../support/servers/webhook.ts'
+import { harmfulUpdate } from '../documents/hostile-updates.ts'
 
 let edge: LocalEdge
 let webhook: Webhook
@@ -88,4 +91,35 @@ it('goes on without a revoked user, and a new reader sees all of it', async () =
   expect(await codeOf(reader.feed.post('hello'))).toBe('read-only')
   await expect.poll(() => linesOf(bob.feed)).toEqual(lines)
   expect(linesOf(mallory)).toEqual(['mallory: before'])
+})
+
+it("keeps a room's feeds open when a writer breaks the Y.Doc that nobody uses", async () => {
+  const room = newRoom()
+  const ada = await join(room, { userId: 'ada' })
+  const mallory = await openClient(edge.url, withAccess({ userId: 'mallory' }))
+  const document = await openDocument(mallory.room(room)).ready
+  const { replica } = getApplicationDocument(document, 'the test')
+  await replica!.connection!.appendEdit(harmfulUpdate(), 0)
+
+  await ada.feed.post('Still here')
+  const bob = await join(room, { userId: 'bob' })
+  await bob.feed.post('Welcome back')
+  await expect.poll(() => linesOf(ada.feed)).toEqual(['ada: Still here', 'bob: Welcome back'])
+  expect([ada.feed.error, bob.feed.error]).toEqual([undefined, undefined])
+
+  // An editor must never get that Y.Doc.
+  const late = openDocument(ada.waypost.room(room))
+  await expect.poll(() => late.error?.code).toBe('damaged')
+})
+
+it("shows no error in a feed when the room's document has a newer version", async () => {
+  const room = newRoom()
+  const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
+  const document = await openDocument(ada.room(room), { version: 2 }).ready
+  document.doc.getText().insert(0, 'new')
+  await document.sync()
+
+  const { feed } = await join(room, { userId: 'bob' })
+  await feed.post('Hello')
+  expect(feed.error).toBeUndefined()
 })

@@ -49,7 +49,9 @@ export function openFeed(parent: object, name: string, options: FeedOptions = {}
   }
 
   const isRoom = !('doc' in Object(parent)) && getAppRoom(parent as Room, 'openFeed') !== undefined
-  const document = isRoom ? createRoomDocument(parent as Room, {}) : (parent as SharedDocument)
+  const document = isRoom
+    ? createRoomDocument(parent as Room, {}, { isForFeed: true })
+    : (parent as SharedDocument)
   const source = getApplicationDocument(document, 'openFeed')
 
   // Each handle has its own schema and its own pages, so they share only the document.

@@ -367,7 +367,10 @@ export class OpenFeed implements FeedView {
     const isReady = this.#resource.isReady || (this.#page !== undefined && 'posts' in content)
     const outage =
       isReady || !feeds?.replica.status.lossCount ? undefined : feeds.replica.connectionError
-    const error = feeds?.error ?? document.error ?? outage
+
+    // A newer `version` stops only the document's edits. A newer protocol closes the handle.
+    const documentError = document.error?.code === 'version-mismatch' ? undefined : document.error
+    const error = feeds?.error ?? documentError ?? outage
     const state = isReady ? (isCurrent ? 'online' : 'offline') : 'loading'
     const isSameError = error?.message === this.#resource.error?.message
     this.#resource.setState(state, isSameError ? this.#resource.error : error, isReady)

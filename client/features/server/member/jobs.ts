@@ -63,9 +63,9 @@ export const JOBS: Implementations = {
   deleteDocument,
   undeleteDocument,
 
-  post: (context, input) => withLog(context, input.room, (log) => post(log, input)),
-  readPosts: (context, input) => withLog(context, input.room, (log) => readPosts(log, input)),
-  deletePost: (context, input) => withLog(context, input.room, (log) => deletePost(log, input)),
+  post: feedJob(post),
+  readPosts: feedJob(readPosts),
+  deletePost: feedJob(deletePost),
 
   grantRoomKey: (context, request) => getRoomKeys(context).grant(request),
   revokeAllRoomKeys: (context, { userId, cause, keep }) =>
@@ -208,6 +208,13 @@ function withLog<Result>(
   work: (log: RoomLog) => Promise<Result>,
 ): Promise<Result> {
   return context.withSession(({ documents }) => documents.use(room, work))
+}
+
+function feedJob<Input extends { readonly room: string }, Result>(
+  work: (log: RoomLog, input: Input) => Promise<Result>,
+) {
+  return (context: JobContext, input: Input) =>
+    context.withSession(({ feeds }) => feeds.use(input.room, (log) => work(log, input)))
 }
 
 function throwUnlessDeleted(error: unknown): void {

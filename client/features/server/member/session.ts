@@ -47,6 +47,8 @@ export class BackendSession {
   readonly rooms: IdlePool<ReadyRoom>
   /** The documents of rooms, by the name of the room. */
   readonly documents: IdlePool<RoomLog>
+  /** The same for feeds, which need a document's keys but not its content. */
+  readonly feeds: IdlePool<RoomLog>
   #isClosed = false
 
   static async open(host: BackendHost): Promise<BackendSession> {
@@ -65,13 +67,16 @@ export class BackendSession {
       onCloseError: report.failure('leaving a room'),
     })
 
-    this.documents = new IdlePool<RoomLog>({
-      idleMs: DOCUMENT_IDLE_MS,
-      open: (room) => RoomLog.open(waypost, room, 'content'),
-      isUsable: (log) => !log.hasEnded,
-      close: async (log) => log.close(),
-      onCloseError: report.failure('closing a document'),
-    })
+    const createLogPool = (purpose: 'content' | 'acl') =>
+      new IdlePool<RoomLog>({
+        idleMs: DOCUMENT_IDLE_MS,
+        open: (room) => RoomLog.open(waypost, room, purpose),
+        isUsable: (log) => !log.hasEnded,
+        close: async (log) => log.close(),
+        onCloseError: report.failure('closing a document'),
+      })
+    this.documents = createLogPool('content')
+    this.feeds = createLogPool('acl')
 
     waypost.on('close', () => {
       this.#isClosed = true
@@ -105,7 +110,7 @@ export class BackendSession {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.rooms.closeAll(), this.documents.closeAll()])
+    await Promise.all([this.rooms.closeAll(), this.documents.closeAll(), this.feeds.closeAll()])
     await this.waypost.close()
   }
 }

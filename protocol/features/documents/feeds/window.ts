@@ -68,9 +68,8 @@ function* extend<Post extends Item>(
   let skippingPages = 0
 
   for (;;) {
-    const lacking = skippingPages < SKIPPING_PAGES_MAX ? shownMin - countShown(posts) : 0
-    const wanted = Math.max(lacking, lengthMin - posts.length)
-    if (wanted <= 0 || !hasOlder) {
+    const wanted = Math.max(shownMin - countShown(posts), lengthMin - posts.length)
+    if (wanted <= 0 || !hasOlder || skippingPages === SKIPPING_PAGES_MAX) {
       return { posts, count, hasOlder }
     }
 

@@ -31,6 +31,10 @@ it('stops reading in a flood of junk', () => {
   expect(hasOlder).toBe(true)
 })
 
+it('does not read all the junk again that it has received as news', () => {
+  expect(catchUp(postsDownFrom(2_000, 2_000, false), 2_000, false).posts.length).toBeLessThan(1_500)
+})
+
 it('stops growing at 2,000 posts, and accepts no gap', () => {
   const full = { posts: postsDownFrom(2_000, 2_000), count: 2_000, hasOlder: false }
   const next = { posts: postsDownFrom(2_001, 2_000), count: 2_001, hasOlder: true }
