@@ -85,7 +85,7 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
 
 function UnreadMessages({ nameOrUrl, isOpen }: { nameOrUrl: string; isOpen: boolean }) {
   const shared = usePrivateDocument(nameOrUrl, { suspend: false })
-  return <Unread parent={shared} id={nameOrUrl} isOpen={isOpen} />
+  return shared?.id && <Unread parent={shared} id={shared.id} isOpen={isOpen} />
 }
 
 function Account({ me }: { me: string }) {

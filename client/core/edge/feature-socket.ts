@@ -77,12 +77,6 @@ type Input =
   | { readonly kind: 'reconnect' }
   | { readonly kind: 'sent'; readonly bytes: number }
 
-/**
- * The slowest connection that we allow for (64 kbit/s). A ping or its answer would queue behind a
- * large message, so we add the message's transfer time at this rate to their deadlines.
- */
-const SLOW_BYTES_PER_MS = 8
-
 /** The socket keeps trying even if the edge has never accepted it. */
 const GIVE_UP_AFTER_MS = NEVER
 
@@ -280,8 +274,7 @@ export class FeatureSocket {
 
       case 'sent':
         if (this.isAccepted) {
-          const transferMs = Math.floor(input.bytes / SLOW_BYTES_PER_MS)
-          machine.onSent(atMs + transferMs)
+          machine.onSent(input.bytes, atMs)
         }
         return
 

@@ -33,6 +33,7 @@ export class DirectWatch {
   #answeredAtMs: number
   #usedAtMs: number
   #unansweredPings = 0
+  #wasBusySinceAnswer = false
 
   /** A carrier that a feature holds never counts as idle. */
   constructor(settings: LinkSettings, isHeld: () => boolean, nowMs: number) {
@@ -72,6 +73,7 @@ export class DirectWatch {
 
   onBusy(): void {
     this.isBusy = true
+    this.#wasBusySinceAnswer = true
   }
 
   /** Returns true if a ping is due, and counts it as sent. */
@@ -97,8 +99,11 @@ export class DirectWatch {
   onAnswer(nowMs: number, roundTripMs?: number): void {
     this.#answeredAtMs = nowMs
     this.#unansweredPings = 0
-    this.isBusy = false
     this.silentSinceMs = undefined
+
+    // An answer can arrive between two packets of a burst, so it takes another to end that.
+    this.isBusy = this.#wasBusySinceAnswer
+    this.#wasBusySinceAnswer = false
 
     // An answer may have waited for a frozen page, so a single one must not count for too much.
     if (roundTripMs !== undefined) {

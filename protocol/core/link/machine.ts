@@ -447,7 +447,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     // A sender whose messages queue up fills its packets at least by half.
     const isFilled = via === 'direct' && bytes.length >= DIRECT_PACKET_BYTES / 2
-    if (isFilled && parts?.some((part) => part.kind === 'fragment' && part.lane !== 'streams')) {
+    if (isFilled && parts?.some((part) => part.kind === 'fragment')) {
       this.direct?.onBusy()
     }
   }
@@ -608,7 +608,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const retriesBefore = lane.retries
     const parts = lane.take(via, windowBytes, roundTripMs, nowMs)
 
-    if (!isRelayed && !isStreams && lane.flow.bytesInFlight >= BUSY_BYTES) {
+    if (!isRelayed && lane.flow.bytesInFlight >= BUSY_BYTES) {
       direct?.onBusy()
     }
 

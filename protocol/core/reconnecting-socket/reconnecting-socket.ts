@@ -63,6 +63,11 @@ const EARLY_PING_AFTER_MS = 1_000
  * silent. It allows for one round trip on a slow mobile network.
  */
 export const PONG_SHORT_TIMEOUT_MS = 1_200
+/**
+ * The slowest connection that we allow for (64 kbit/s). A ping or its answer would queue behind a
+ * large message, so we add the message's transfer time at this rate to their deadlines.
+ */
+const SLOW_BYTES_PER_MS = 8
 /** A timer that fires more than this late shows that the event loop was blocked. */
 const LATE_TIMER_MS = 50
 /** The bounds of the ping interval that the edge may choose. */
@@ -218,9 +223,9 @@ export class ReconnectingSocket {
       case 'edgeSwitched':
         return this.#moveToOtherEdge(nowMs)
 
-      // Another connection has gone silent, so this one may be dead too.
+      // Another connection has gone silent, so this one may be dead too, unless we have filled both.
       case 'mayBeDead':
-        return this.#probe(nowMs)
+        return nowMs < this.#busyUntilMs - EARLY_PING_AFTER_MS ? undefined : this.#probe(nowMs)
     }
   }
 
@@ -237,9 +242,10 @@ export class ReconnectingSocket {
 
   /**
    * Records that the owner has sent a message. A large message or response occupies a slow
-   * connection until `doneAtMs`, and a pong cannot overtake it.
+   * connection for a while, and a pong cannot overtake it.
    */
-  onSent(doneAtMs: number): void {
+  onSent(bytes: number, nowMs: number): void {
+    const doneAtMs = nowMs + Math.floor(bytes / SLOW_BYTES_PER_MS)
     this.#busyUntilMs = Math.max(this.#busyUntilMs, doneAtMs)
     this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, doneAtMs + EARLY_PING_AFTER_MS)
   }

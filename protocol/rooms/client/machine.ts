@@ -17,6 +17,7 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, NEVER, NO_BYTES } from '../../core/base/units.ts'
+import { BUSY_BYTES } from '../../core/link/limits.ts'
 import { ReconnectingSocket } from '../../core/reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../core/reconnecting-socket/types.ts'
 import { trySplitFrames } from '../../core/wire/batch.ts'
@@ -675,9 +676,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#emit({ kind: 'sendMessage', socket, message })
 
       // The socket pings soon after a send, to notice a dead connection. A reply needs no ping.
-      const isReply = nowMs - this.#receivedAtMs <= REPLY_WINDOW_MS
+      const isReply = nowMs - this.#receivedAtMs <= REPLY_WINDOW_MS && message.length < BUSY_BYTES
       if (!isReply) {
-        this.#socket.onSent(nowMs)
+        this.#socket.onSent(message.length, nowMs)
       }
     }
 

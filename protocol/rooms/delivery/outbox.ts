@@ -120,8 +120,8 @@ interface Broadcast<Member> {
   readonly priority: Priority
   readonly options: SendOptions
   readonly isOversized: boolean
-  /** True if it takes the links and the log at once, and its call waits only for the faster. */
-  readonly isRedundant: boolean
+  /** True if the log has nothing to add once all members have acknowledged it. */
+  readonly canOutrunLog: boolean
   readonly call: PromiseWithResolvers<PathName>
   /** Those who must acknowledge it, unless the log takes it. */
   readonly waitsFor: Set<Recipient<Member>>
@@ -149,7 +149,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   readonly #drafts = new Set<Draft>()
   readonly #lastOfPriority = new Map<Priority, number>()
   #lastDirected = 0
-  /** The ticks since a member has last acknowledged a broadcast. */
+  /** The ticks since a member has last acknowledged a message. */
   #quietTicks = 0
 
   /**
@@ -292,7 +292,11 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       unsettled.push(number)
 
       const settle = (isDelivered: boolean) => {
-        recipient.knowsAlias ||= isDelivered
+        if (isDelivered) {
+          recipient.knowsAlias = true
+          this.#quietTicks = 0
+        }
+
         unsettled.splice(unsettled.indexOf(number), 1)
       }
 
@@ -373,15 +377,15 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     const isOversized = (body?.length ?? 0) + FRAME_OVERHEAD_BYTES > APPEND_BYTES_MAX
     const waitsFor = new Set(roster.isSmall || isOversized ? this.#recipients.values() : [])
-    const hasBothWays = this.#isOnline && waitsFor.size > 0 && !isOversized
-    const isRedundant = priority === 'critical' && hasBothWays && this.#host.wantsRedundancy()
+    const canOutrunLog = this.#isOnline && waitsFor.size > 0 && !isOversized
+    const isRedundant = priority === 'critical' && canOutrunLog && this.#host.wantsRedundancy()
 
     const broadcast: Broadcast<Member> = {
       place: { mark: this.#mark, previousSeenAtMs, priority, after },
       priority,
       options,
       isOversized,
-      isRedundant,
+      canOutrunLog,
       call,
       waitsFor,
       log: isOversized || isRedundant || waitsFor.size === 0 ? 'needed' : 'unneeded',
@@ -572,13 +576,11 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   #finishIfDone(broadcast: Broadcast<Member>): void {
     const { place, log, isOversized, waitsFor, call, failure, frame, via } = broadcast
     const isInLog = log === 'confirmed' && !isOversized
-    const isAnswered = waitsFor.size === 0 && (log === 'confirmed' || log === 'unneeded')
-    const hasOutrunLog = broadcast.isRedundant && waitsFor.size === 0 && failure === undefined
+    const hasOutrunLog = broadcast.canOutrunLog && failure === undefined
+    const isAnswered =
+      waitsFor.size === 0 && (log === 'confirmed' || log === 'unneeded' || hasOutrunLog)
 
-    if (
-      via !== undefined &&
-      (isAnswered || hasOutrunLog || log === 'confirmed' || !this.#isOnline)
-    ) {
+    if (via !== undefined && (isAnswered || log === 'confirmed' || !this.#isOnline)) {
       call.resolve(via)
     }
 

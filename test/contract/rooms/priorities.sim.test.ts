@@ -2,6 +2,7 @@
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { Priority } from '../../../client/index.ts'
+import { createFile } from '../../features/documents/simulated-file.ts'
 import { MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { fillRoom, join, type Member, numbers, watch } from '../members.ts'
 
@@ -134,5 +135,68 @@ describe.each(['one peer', 'a room'])('a critical message to %s', (whom) => {
     const call = sendAlarm(ada, bob)
     await team.advance(SECOND / 4)
     expect([call.code, bob.received]).toEqual(['none', ['alarm']])
+  })
+})
+
+describe('a busy path is not a dead one', () => {
+  async function joinPair(options = DIRECT) {
+    const ada = await join(team, 'ada', options)
+    const bob = await join(team, 'bob', options)
+    await team.advance(10 * SECOND)
+
+    return { ada, bob }
+  }
+
+  it('after one stall, the log gets no broadcast that the link has delivered', async () => {
+    const { ada, bob } = await joinPair()
+    const { page } = ada.tab
+    const bytesBefore = page.uplink.totalBytes
+    const load = saturate(ada, 300, 'low')
+    page.uplink.bytesPerSecond = UPLINK_BYTES_PER_SECOND / 10
+
+    await team.advance(SECOND)
+    page.directCutUntilMs.set(bob.tab.page, team.world.nowMs + 2 * SECOND)
+    await team.advance(MINUTE)
+
+    expect([load.code, loadOf(bob)]).toEqual(['none', numbers(300)])
+    expect(page.uplink.totalBytes - bytesBefore).toBeLessThan(LOAD_BYTES / 4)
+  })
+
+  it('broadcasts that wait for messages to their one receiver stay off the edge', async () => {
+    const { ada, bob } = await joinPair()
+    const bytesBefore = sentBytesOf(ada)
+    const loads = [saturate(ada, 300, 'low', { to: bob.id }), saturate(ada, 300, 'low')]
+    await team.advance(MINUTE)
+
+    expect(loads.map(({ code }) => code)).toEqual(['none', 'none'])
+    expect(sentBytesOf(ada) - bytesBefore).toBeLessThan(2.2 * LOAD_BYTES)
+  })
+
+  it('a file leaves a link of 400 kbit/s direct', async () => {
+    const { ada, bob } = await joinPair()
+    await bob.tab.run(() => bob.chat.on('file', (offer) => void offer.accept()))
+    ada.tab.page.directUplink.bytesPerSecond = 50_000
+
+    const sending = watch(ada.tab, () => ada.chat.sendFile(createFile(800_000), { to: bob.id }))
+    const paths = new Set<unknown>()
+
+    while (sending.code === 'pending') {
+      await team.advance(SECOND / 10)
+      paths.add(await ada.tab.run((waypost) => waypost.status().links[0]?.via))
+    }
+
+    expect([sending.code, ...paths]).toEqual(['none', 'direct'])
+  })
+
+  it('a large broadcast leaves the room online at 80 kbit/s', async () => {
+    const { ada } = await joinPair({ relayOnly: true })
+    const states: string[] = []
+    await ada.tab.run(() => ada.room.on('state', () => states.push(ada.room.state)))
+    ada.tab.page.uplink.bytesPerSecond = 10_000
+
+    const sending = watch(ada.tab, () => ada.chat.send(new Uint8Array(60_000)))
+    await team.advance(MINUTE)
+
+    expect([sending.code, states]).toEqual(['none', []])
   })
 })

@@ -22,7 +22,7 @@ function startConnecting(): ReconnectingSocket {
 it('does not wait longer for a pong because the previous socket was busy', () => {
   const socket = startConnecting()
   socket.onJoined(10_000, 0)
-  socket.onSent(120_000)
+  socket.onSent(1_000_000, 0)
 
   socket.reconnect(0)
   socket.wake(1_000)

@@ -29,7 +29,7 @@ beforeAll(async () => {
 
 afterAll(() => browser?.close().then(() => edge.stop()))
 
-async function logIn(userId: string, moderates: string[] = []): Promise<Page> {
+async function logIn(userId: string, moderates: string[] = [], search = ''): Promise<Page> {
   const access = { rooms: ['team'], moderates, knownUsers: ['ada', 'bob', 'cy'] }
   const login = await new Browser(edge.url).logIn(userId, access)
   const page = await browser.page()
@@ -40,6 +40,7 @@ async function logIn(userId: string, moderates: string[] = []): Promise<Page> {
     const response = await login.auth({ method: 'POST', headers, body: route.request().postData() })
     await route.fulfill({ status: response.status, body: await response.text() })
   })
+  await page.evaluate((search) => history.replaceState(null, '', search), search)
   await page.addScriptTag({ content: script, type: 'module' })
 
   return page
@@ -84,6 +85,17 @@ it("counts another channel's posts until they are read, and lets a moderator del
   await button(ada, 'random').waitFor()
 })
 
+it('gives back the text of a post that fails, and clears the error with the next', async () => {
+  const text = 'long'.repeat(5_000)
+  await post(ada, text)
+  await expect.poll(() => ada.getByRole('alert').textContent()).toContain('bytes')
+  expect(await ada.getByLabel('Message').inputValue()).toBe(text)
+
+  await post(ada, 'Shorter')
+  await shows(ada, 'ada: Welcome', 'ada: Shorter')
+  expect(await ada.getByRole('alert').textContent()).toBe('')
+})
+
 it('keeps a direct message for a first login, and shows both sides on a second device', async () => {
   await button(ada, 'Add cy').click()
   await button(ada, 'cy').click()
@@ -98,6 +110,11 @@ it('keeps a direct message for a first login, and shows both sides on a second d
   await button(phone, 'cy (2)').click()
   await shows(phone, 'ada: Lunch?', 'cy: Yes')
   await button(phone, 'random').waitFor()
+
+  // What Cy has read stays read on a page with another address.
+  await button(cy, 'general').click()
+  await post(phone, 'At noon')
+  await button(await logIn('cy', [], '?from=mail'), 'ada (1)').waitFor()
 })
 
 it('shows a removed member the refusal, and the feed again once they are back', async () => {

@@ -280,7 +280,7 @@ describe('a ping', () => {
     broadcast(scenario, 'reply')
     expect(scenario.dispatch({ kind: 'endOfTurn' }).after(2_000).sent('sweep')).toHaveLength(1)
     broadcast(scenario, 'news')
-    expect(scenario.dispatch({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(2)
+    expect(scenario.dispatch({ kind: 'endOfTurn' }).after(1_100).sent('sweep')).toHaveLength(2)
   })
 
   it('is not replaced by a sweep before the time that the room has announced', () => {
