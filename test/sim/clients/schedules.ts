@@ -1,6 +1,7 @@
 // Runs whole-client schedules with consecutive seeds. The seeds that fail are written to
 // failing-seeds.json, and `npm test` replays them. Commit that file together with the fix.
 
+import { getEventListeners } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -62,10 +63,37 @@ export async function playClients(seed: number, print?: (line: string) => void):
   process.on('unhandledRejection', unhandled)
 
   try {
-    return await schedule.play()
+    return await withoutLeftoverListeners(() => schedule.play())
   } finally {
     Error.stackTraceLimit = stackTraceLimit
     process.off('unhandledRejection', unhandled)
+  }
+}
+
+/**
+ * Node keeps a result of `AbortSignal.any()` alive for as long as it has a listener, and with it
+ * every page that a schedule has crashed. At a megabyte each, a long run would run out of memory.
+ */
+async function withoutLeftoverListeners<Result>(work: () => Promise<Result>): Promise<Result> {
+  const { any } = AbortSignal
+  const combined: WeakRef<AbortSignal>[] = []
+
+  AbortSignal.any = (signals) => {
+    const signal = any.call(AbortSignal, signals)
+    combined.push(new WeakRef(signal))
+    return signal
+  }
+
+  try {
+    return await work()
+  } finally {
+    AbortSignal.any = any
+
+    for (const signal of combined.flatMap((reference) => reference.deref() ?? [])) {
+      for (const listener of getEventListeners(signal, 'abort')) {
+        signal.removeEventListener('abort', listener as () => void)
+      }
+    }
   }
 }
 
