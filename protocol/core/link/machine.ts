@@ -48,7 +48,7 @@ const RECENT_DATAGRAMS_MAX = 64
  * Streams stay this long on a silent direct carrier. A saturated one looks the same, and moving a
  * whole window to the relay would congest the network further.
  */
-const STREAMS_PATIENCE_MS = 6_000
+const STREAMS_PATIENCE_MS = 4_000
 
 /** After this many probes without progress, the link tries another relay. */
 const RETRIES_PER_RELAY = 2

@@ -149,8 +149,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   readonly #drafts = new Set<Draft>()
   readonly #lastOfPriority = new Map<Priority, number>()
   #lastDirected = 0
-  /** The ticks since a member has last acknowledged a message. */
-  #quietTicks = 0
 
   /**
    * By number: those that are under way, those that we keep afterwards, and those in the socket.
@@ -231,8 +229,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   tick(): boolean {
-    this.#quietTicks++
-
     for (const broadcast of this.#pending.values()) {
       if (++broadcast.ticks > broadcast.options.timeoutMs / TICK_MS) {
         this.#drop(broadcast, new WaypostError('timeout', 'nobody confirmed the message'))
@@ -292,11 +288,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       unsettled.push(number)
 
       const settle = (isDelivered: boolean) => {
-        if (isDelivered) {
-          recipient.knowsAlias = true
-          this.#quietTicks = 0
-        }
-
+        recipient.knowsAlias ||= isDelivered
         unsettled.splice(unsettled.indexOf(number), 1)
       }
 
@@ -476,11 +468,11 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     let needsLog = broadcast.log === 'needed'
 
     // One copy in the log serves several members sooner than their busy links do. For a single
-    // member that keeps answering, it would only halve our uplink.
-    const isMerelyBusy = this.#recipients.size === 1 && this.#quietTicks < LATE_TICKS
+    // member, it would only halve our uplink. If that member's link fails, its way changes.
+    const hasSeveralMembers = this.#recipients.size > 1
 
     for (const recipient of waitsFor) {
-      if (broadcast.ticks >= LATE_TICKS && !isMerelyBusy) {
+      if (broadcast.ticks >= LATE_TICKS && hasSeveralMembers) {
         recipient.lateNumber = Math.max(recipient.lateNumber, place.mark.number)
       }
 
@@ -519,7 +511,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
           recipient.lateNumber = 0
         }
 
-        this.#quietTicks = 0
         recipient.sending.delete(broadcast)
         waitsFor.delete(recipient)
         broadcast.via ??= via
