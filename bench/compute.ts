@@ -3,8 +3,8 @@
 // tolerance. Larger groups run in the simulator.
 
 import type { Page } from 'playwright-core'
-import { allDirect, allMet, openComputeIn } from '../test/experimental/compute/pages.ts'
-import { roundMs } from '../test/experimental/compute/scenarios.ts'
+import { allDirect, allMet, openComputeIn } from '../test/features/compute/pages.ts'
+import { roundMs } from '../test/features/compute/scenarios.ts'
 import { TestBrowser } from '../test/support/pages/browser.ts'
 import { LocalEdge } from '../test/support/servers/local-edge.ts'
 import { type Benchmark, type Row, row } from './benchmark.ts'

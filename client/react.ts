@@ -17,6 +17,7 @@ export {
   type FileTransfer,
   type HookError,
   type ListStatus,
+  useAgreement,
   useAttachment,
   useChannel,
   useContent,

@@ -2,7 +2,7 @@
 
 export { dht } from './dht/index.ts'
 export { ipfs } from './dht/ipfs/index.ts'
-export { agreement } from './experimental/agreement/index.ts'
+export { agreement } from './features/agreement/index.ts'
 export { privateRoutes } from './experimental/private/index.ts'
 export { blacklist } from './features/admin/blacklist/index.ts'
 export { drain } from './features/admin/drain/index.ts'

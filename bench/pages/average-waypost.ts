@@ -1,6 +1,6 @@
 // Averages a large vector with the other pages of a room, using the default options.
 
-import { openCompute } from '../../client/experimental/compute/index.ts'
+import { openCompute } from '../../client/features/compute/index.ts'
 import { createClient } from '../../client/index.ts'
 
 declare global {

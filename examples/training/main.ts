@@ -1,7 +1,7 @@
 // Federated learning in browsers. Each peer has images of only two or three digits, and averages
 // its model with the others' after every few batches. The loop itself is in peer.ts.
 import type { Waypost } from 'waypost'
-import { openCompute } from 'waypost/experimental/compute'
+import { openCompute } from 'waypost/compute'
 import { $, copyLink, guestName, showError, showStatus } from '../shared/ui.ts'
 import { loadDigits, SHARDS } from './digits.ts'
 import { loadTensorFlow, Model } from './model.ts'

@@ -1,6 +1,6 @@
 // One peer of the training: it joins the room, and then trains and averages in turns.
 import { createClient, hasErrorCode, type Room } from 'waypost'
-import { openCompute } from 'waypost/experimental/compute'
+import { openCompute } from 'waypost/compute'
 import { secretInUrl } from '../shared/ui.ts'
 import type { Example } from './digits.ts'
 import type { Model } from './model.ts'

@@ -4,13 +4,13 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type BalancerRequestOptions, openBalancer, openDht } from '../../client/dht/index.ts'
-import { openAgreement } from '../../client/experimental/agreement/index.ts'
-import { openCompute } from '../../client/experimental/compute/index.ts'
+import { openAgreement } from '../../client/features/agreement/index.ts'
+import { openCompute } from '../../client/features/compute/index.ts'
 import {
   type NetworkState,
   openNetworkState,
   verifyVertex,
-} from '../../client/experimental/dag/index.ts'
+} from '../../client/features/dag/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Tier } from '../../dashboard/tour/state.ts'
 import { CELL_BYTES } from '../../protocol/experimental/private/frames.ts'

@@ -23,9 +23,7 @@ const END_OF_INTRODUCTION =
   '<!-- `npm run reference` generates the rest of this page from the doc comments in the source. -->'
 
 export function fileOf(entryPoint: string): string {
-  // Only `react` exists both with and without the prefix.
-  const prefix = entryPoint.endsWith('/react') ? 'waypost/' : /waypost\/(?:experimental\/)?/
-  return `${entryPoint.replace(prefix, '').replace('/', '-')}.md`
+  return `${entryPoint.replace(/waypost\/(?:experimental\/)?/, '').replace('/', '-')}.md`
 }
 
 export const pathOf = (entryPoint: string) => `docs/reference/${fileOf(entryPoint)}`

@@ -251,7 +251,7 @@ for (const { platform, partner } of PAIRS) {
       expect(fetched).toEqual(['500 intact bytes', '500 intact bytes'])
     })
 
-    it('waypost/experimental/compute runs the tasks of a peer in a worker', async () => {
+    it('waypost/compute runs the tasks of a peer in a worker', async () => {
       await meet()
       await both((peer) => peer.openCompute(peer === ada))
       expect(await bob.square([1, 2, 3])).toEqual([1, 4, 9])

@@ -7,6 +7,7 @@ export {
   WaypostProvider,
   type WaypostProviderProps,
 } from './provider.ts'
+export { useAgreement } from './use-agreement.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
 export { useContent, useDocument, useDocuments, usePrivateDocument } from './use-documents.ts'
 export { useFeed } from './use-feed.ts'

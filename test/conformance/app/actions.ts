@@ -13,9 +13,9 @@ import {
   openAgreement,
   type ReadyAgreement,
   verifyDecision,
-} from '../../../client/experimental/agreement.ts'
-import { type Compute, openCompute } from '../../../client/experimental/compute/index.ts'
-import { type Dag, openDag, verifyVertex } from '../../../client/experimental/dag/index.ts'
+} from '../../../client/agreement.ts'
+import { type Compute, openCompute } from '../../../client/features/compute/index.ts'
+import { type Dag, openDag, verifyVertex } from '../../../client/features/dag/index.ts'
 import {
   openPrivateRoutes,
   type PrivateRoutes,

@@ -1,8 +1,7 @@
 // A React component that lists the other peers in a room.
 
 import { createElement } from 'react'
-import { useAgreement } from '../../../client/experimental/react-hooks/index.ts'
-import { usePeers, useRoom, WaypostProvider } from '../../../client/react.ts'
+import { useAgreement, usePeers, useRoom, WaypostProvider } from '../../../client/react.ts'
 
 export function Roster({ edge, roomName }: { edge: string; roomName: string }) {
   return createElement(WaypostProvider, { edge }, createElement(Names, { roomName }))

@@ -8,7 +8,7 @@ import {
   openAgreement,
   type ReadyAgreement,
   verifyDecision,
-} from '../../../client/experimental/agreement/index.ts'
+} from '../../../client/features/agreement/index.ts'
 import { type Feed, openFeed } from '../../../client/features/documents/feeds/index.ts'
 import {
   openDocument,

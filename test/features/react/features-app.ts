@@ -3,7 +3,6 @@
 
 import { createElement as h, type ReactNode, StrictMode, Suspense, useState } from 'react'
 import { createRoot } from 'react-dom/client'
-import { useAgreement } from '../../../client/experimental/react-hooks/index.ts'
 import { type Handle, identities } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail/index.ts'
 import * as hooks from '../../../client/react.ts'
@@ -60,7 +59,7 @@ function News({ name }: Props) {
 }
 
 function Owner({ name }: Props) {
-  const agreement = useAgreement<string>(hooks.useRoom(name))
+  const agreement = hooks.useAgreement<string>(hooks.useRoom(name))
   const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('winner')?.value)
 
   return button(`${agreement?.members.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
@@ -70,7 +69,7 @@ function Owner({ name }: Props) {
 function Failing() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('lobby')
-  useAgreement(room)
+  hooks.useAgreement(room)
   hooks.useFeed(room, 'chat')
 
   const results = [
@@ -140,7 +139,7 @@ function Team() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('vote-team')
   const notes = hooks.usePrivateDocument('notes', { suspend: false })
-  const handles = [waypost, room, hooks.useFeed(notes, 'chat'), useAgreement(room), notes]
+  const handles = [waypost, room, hooks.useFeed(notes, 'chat'), hooks.useAgreement(room), notes]
 
   const states = new Set(handles.map((handle) => handle?.state))
   return button([...states].join(), () => waypost.signOut({ discardUnsent: true }))

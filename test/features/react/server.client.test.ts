@@ -3,7 +3,6 @@
 import { createElement as h, type ReactNode, Suspense } from 'react'
 import { renderToReadableStream, renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { useAgreement } from '../../../client/experimental/react-hooks/index.ts'
 import * as hooks from '../../../client/react.ts'
 
 function Lobby() {
@@ -14,7 +13,7 @@ function Lobby() {
 
   const missing = [
     notes,
-    useAgreement(waypost),
+    hooks.useAgreement(waypost),
     hooks.useTopic('news'),
     hooks.useFeed(room, 'chat'),
     hooks.useDocuments()[0],

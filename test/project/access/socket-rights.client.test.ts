@@ -4,7 +4,7 @@
 // listed here.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { openAgreement } from '../../../client/experimental/agreement/index.ts'
+import { openAgreement } from '../../../client/features/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import type { Access } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
@@ -74,7 +74,7 @@ const ACTIONS = {
     },
   },
   // Voting needs four members, so it is tested in
-  // test/experimental/agreement/closed-edge.client.test.ts.
+  // test/features/agreement/closed-edge.client.test.ts.
   '/v1/agreements/{room}': {
     found: async (user, _, name) => isAccepted(openAgreement(await user.room(name).ready).ready),
   },

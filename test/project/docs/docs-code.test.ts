@@ -30,8 +30,8 @@ declare global {
  * without importing it.
  */
 const KNOWN_TO_EXAMPLES = `import type { Channel, Peer, RoomChannel } from 'waypost'
-import type { Agreement, Decision } from 'waypost/experimental/agreement'
-import type { Dag, FinalVertex } from 'waypost/experimental/dag'
+import type { Agreement, Decision } from 'waypost/agreement'
+import type { Dag, FinalVertex } from 'waypost/dag'
 declare global {
   const peer: Peer
   const peerId: string, bobId: string, cid: string, address: string, backup: string, voucher: string
@@ -43,7 +43,7 @@ declare global {
   const news: import('waypost/topics').Topic<string>
   const dht: import('waypost/dht').Dht
   const routes: import('waypost/experimental/private').PrivateRoutes
-  const compute: import('waypost/experimental/compute').Compute
+  const compute: import('waypost/compute').Compute
   const agreement: Agreement, decision: Decision, dag: Dag, vertex: FinalVertex
   let weights: Float32Array
   const user: { id: string; email: string; isNew: boolean }

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { openAgreement } from '../../../client/experimental/agreement/index.ts'
+import { openAgreement } from '../../../client/features/agreement/index.ts'
 import { syncClosedDocuments } from '../../../client/features/documents/list/background-sync.ts'
 import { getOpenDocuments } from '../../../client/features/documents/open-documents.ts'
 import { createToken } from '../../../client/features/server/index.ts'
@@ -127,7 +127,7 @@ it.each(['websocket', 'http'])(
     )
     onTestFinished(() => proxy.close())
     const source = `import { once } from 'node:events'
-    import { openAgreement } from './client/experimental/agreement/index.ts'
+    import { openAgreement } from './client/features/agreement/index.ts'
     import { getFeatureHost } from './client/host/index.ts'
     import { openPrivateDocument } from './client/features/documents/index.ts'
     import { openTopic } from './client/features/topics/index.ts'

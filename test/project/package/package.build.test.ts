@@ -162,12 +162,12 @@ describe('the package', () => {
     onTestFinished(() => app.remove())
     app.write(
       'tasks.ts',
-      `import { serve } from 'waypost/experimental/compute/worker'\nserve({ double: (n) => 2 * n })`,
+      `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`,
     )
     app.write(
       'main.ts',
       `import { createClient } from 'waypost'
-      import { openCompute } from 'waypost/experimental/compute'
+      import { openCompute } from 'waypost/compute'
       const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
       await openCompute(createClient({ edge: '/edge' }).room('tasks'), { worker }).ready`,
     )

@@ -211,7 +211,7 @@ const CAUGHT: readonly Case[] = [
   {
     rule: 'features',
     what: 'a feature importing more than the public entry of another',
-    files: { 'client/experimental/compute/a.ts': `import '../../dht/queries.ts'` },
+    files: { 'client/features/compute/a.ts': `import '../../dht/queries.ts'` },
   },
   {
     rule: 'features',
@@ -227,8 +227,8 @@ const CAUGHT: readonly Case[] = [
     rule: 'features',
     what: 'two features built on each other',
     files: {
-      'client/dht/a.ts': `import '../experimental/compute/index.ts'`,
-      'client/experimental/compute/a.ts': `import '../../dht/index.ts'`,
+      'client/dht/a.ts': `import '../features/compute/index.ts'`,
+      'client/features/compute/a.ts': `import '../../dht/index.ts'`,
     },
   },
   {
@@ -454,7 +454,7 @@ const PASSED: readonly Case[] = [
     rule: 'features',
     what: 'a feature importing the public entry of its base, and its protocol',
     files: {
-      'client/experimental/compute/a.ts': `import '../../dht/index.ts'; import '../../../protocol/dht/a.ts'`,
+      'client/features/compute/a.ts': `import '../../dht/index.ts'; import '../../../protocol/dht/a.ts'`,
     },
   },
   {

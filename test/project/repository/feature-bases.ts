@@ -21,8 +21,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   'peer-exchange': ['dht'],
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
-  react: ['attachments', 'documents', 'topics', 'users'],
-  'react-hooks': ['agreement', 'react'],
+  react: ['agreement', 'attachments', 'documents', 'topics', 'users'],
   server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }

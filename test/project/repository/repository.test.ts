@@ -146,7 +146,7 @@ describe('the dependencies', () => {
         // for it.
         'protocol/core/admission/settings-hash.ts',
         // The DAG's machine compares hashes before it votes, and a machine is synchronous.
-        'protocol/experimental/dag/crypto/wire.ts',
+        'protocol/features/dag/crypto/wire.ts',
         'protocol/core/crypto/pure-ed25519.ts',
         'protocol/core/crypto/pure-ml-dsa.ts',
         'workers/routing/openapi.ts',

@@ -85,7 +85,7 @@ const CRYPTO_FOLDER =
 const NODE_FOLDER = /^client\/(?:features\/node|experimental\/peer)\//
 const NODE_PACKAGES = ['node:', 'node-datachannel', 'multicast-dns', '@silentbot1/nat-api']
 
-const REACT_FILE = /^client\/(?:react\.ts$|features\/react\/|experimental\/react-hooks\/)/
+const REACT_FILE = /^client\/(?:react\.ts$|features\/react\/)/
 
 // Only these files of the Worker may import more than types from the Durable Objects. wrangler
 // requires the entry file to export the object classes, and `edge()` passes its options on to them.
@@ -233,11 +233,6 @@ function featureProblem(path: string, target: string): string | undefined {
   }
 
   if (from.part === 'server' && to.part === 'documents' && DOCUMENTS_FOR_SERVER.includes(to.rest)) {
-    return undefined
-  }
-
-  // These are the experimental hooks of `react`, and are built from the same parts as the others.
-  if (from.part === 'react-hooks' && to.part === 'react') {
     return undefined
   }
 

@@ -4,7 +4,7 @@
 import { createClient } from 'waypost'
 import { openDht } from 'waypost/dht'
 import { openDocument } from 'waypost/documents'
-import { openCompute } from 'waypost/experimental/compute'
+import { openCompute } from 'waypost/compute'
 
 export async function exercise(edge) {
   const name = crypto.randomUUID()

@@ -12,8 +12,8 @@ import {
 import { json } from 'node:stream/consumers'
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { openAgreement } from '../../../../client/experimental/agreement/index.ts'
-import { openCompute } from '../../../../client/experimental/compute/index.ts'
+import { openAgreement } from '../../../../client/features/agreement/index.ts'
+import { openCompute } from '../../../../client/features/compute/index.ts'
 import { configure, joinOverlay } from '../../../../client/features/connections/index.ts'
 import { openTopic } from '../../../../client/features/topics/index.ts'
 import { reportLinks } from '../../../../client/features/topics/telemetry.ts'
@@ -132,7 +132,7 @@ it('traces a topic message and a task from one end to the other', async () => {
   expect(sizeOf(message.child)).toBeGreaterThan(2_000)
 
   const worker = () =>
-    new Worker(new URL('../../../experimental/compute/tasks.ts', import.meta.url), { execArgv: [] })
+    new Worker(new URL('../../compute/tasks.ts', import.meta.url), { execArgv: [] })
   await openCompute(other, { worker, workers: 1 }).ready
   const compute = await openCompute(room).ready
   await compute.map([3], 'echo', { copies: 1 })

@@ -1,0 +1,144 @@
+// The public types of `waypost/dag`.
+//
+// A *vertex* is one signed change. *Validators* are the members of the agreement who vote, and a
+// *checkpoint* is the state of the data after one of their decisions.
+
+import type {
+  NetworkNode,
+  TopologyChange,
+} from '../../../protocol/features/dag/network-state.ts'
+import type {
+  CallOptions,
+  Handle,
+  HandleEvents,
+  HandleOptions,
+  On,
+  PeerId,
+} from '../../host/index.ts'
+
+/**
+ * The options of `openDag()`. All members must pass the same `validate` and `apply`. Both must be
+ * synchronous, and must depend on nothing but their arguments.
+ */
+export interface DagOptions<Value = unknown, Entry = unknown> extends HandleOptions {
+  /**
+   * Checks a vertex on its own. Unless this returns true, the vertex is dropped and never becomes
+   * final. By default, all are valid.
+   */
+  validate?(vertex: Vertex<Value>): boolean
+  /**
+   * Changes the data for one vertex, in the final order. To decline a vertex that conflicts with an
+   * earlier one, return false without changing anything. It also runs on copies of the data for
+   * proposals that may lose, so it must have no other effect.
+   */
+  // biome-ignore lint/suspicious/noConfusingVoidType: a function that accepts every vertex returns nothing
+  apply?(vertex: Vertex<Value>, data: Map<string, Entry>): boolean | void
+  /**
+   * How long this member collects vertices before it proposes them, in milliseconds. A longer time
+   * means fewer decisions. Default: 250.
+   */
+  readonly batchMs?: number
+}
+
+/**
+ * A directed acyclic graph of signed changes, called vertices, which an agreement puts into one
+ * final order. `openDag()` returns it.
+ */
+export interface Dag<Value = unknown, Entry = unknown> extends Handle {
+  /** Resolves to this handle once it has caught up with the newest decision. */
+  readonly ready: Promise<Dag<Value, Entry>>
+  /**
+   * The state that results from running `apply` on all final vertices. Each checkpoint produces a
+   * new map.
+   */
+  readonly data: ReadonlyMap<string, Entry>
+  /** The number of the newest checkpoint. Each decision makes one. */
+  readonly checkpoint: number
+  /** The number of vertices that this device holds and that are waiting for a decision. */
+  readonly pending: number
+  /**
+   * Signs a vertex, sends it to the validators at once, and resolves when it is final. You need not
+   * wait before you append the next one.
+   *
+   * @throws {WaypostError} `declined` if it has lost a conflict, `rejected` if it is invalid, and
+   * `queue-full` if this member has too many pending vertices. After a `timeout`, it may still
+   * become final.
+   * @example
+   * const { proof } = await dag.append({ seat: '12A' })
+   */
+  append(value: Value, options?: CallOptions): Promise<FinalVertex<Value>>
+  /**
+   * Returns the final vertices that have not been pruned yet, in their final order.
+   *
+   * @example
+   * for (const { author, value } of dag.history()) console.log(author, value)
+   */
+  history(): FinalVertex<Value>[]
+  readonly on: On<DagEvents<Value>>
+}
+
+/** The events of a DAG. */
+export interface DagEvents<Value = unknown> extends HandleEvents {
+  /**
+   * A valid vertex and all its ancestors have arrived. It is not final yet, and validators see
+   * pending vertices in different orders. Other members get this event only for their own vertices.
+   */
+  vertex(vertex: Vertex<Value>): void
+  /** A vertex has become final. All members get these events in the same order. */
+  final(vertex: FinalVertex<Value>): void
+  /**
+   * A decision has made `size` vertices final. If `isSkipped` is true, this client got only the
+   * resulting `data`, and no `final` events.
+   */
+  checkpoint(checkpoint: {
+    readonly number: number
+    readonly size: number
+    readonly isSkipped: boolean
+  }): void
+}
+
+/** One signed change in a DAG. */
+export interface Vertex<Value = unknown> {
+  readonly id: string
+  readonly author: PeerId
+  /** The ids of earlier vertices that the author knew of. */
+  readonly parents: readonly string[]
+  readonly value: Value
+  /** The time on the author's clock, which may be wrong. */
+  readonly time: Date
+}
+
+/** A vertex with its position in the final order, as returned by `verifyVertex()`. */
+export interface VerifiedVertex<Value = unknown> extends Vertex<Value> {
+  /**
+   * The checkpoint that made the vertex final. Together with `index`, it is the vertex's position
+   * in the final order.
+   */
+  readonly checkpoint: number
+  readonly index: number
+  /** False if the vertex has lost a conflict. */
+  readonly isAccepted: boolean
+}
+
+/** A vertex that has become final, with the proof of that. */
+export interface FinalVertex<Value = unknown> extends VerifiedVertex<Value> {
+  /** A proof that anyone can check offline with `verifyVertex`. */
+  readonly proof: Uint8Array<ArrayBuffer>
+}
+
+/** The options of `openNetworkState()`. */
+export interface NetworkStateOptions extends HandleOptions {
+  /** What this node offers, such as `['relay', 'gpu']`. Up to about 900 bytes. */
+  readonly capabilities?: readonly string[]
+}
+
+/**
+ * A DAG of topology changes. Its `data` maps the id of each node to that node's capabilities and
+ * links.
+ */
+export interface NetworkState extends Omit<Dag<TopologyChange, NetworkNode>, 'append' | 'ready'> {
+  /** Resolves to this handle once it has caught up with the newest decision. */
+  readonly ready: Promise<NetworkState>
+  /** Reports that this node is leaving, waits until that is final, and closes the handle. */
+  leave(options?: CallOptions): Promise<void>
+}

@@ -1,0 +1,91 @@
+// Converts the signed changes (*vertices*) of a DAG into the objects that the application sees, and
+// makes and verifies the proofs that they are final.
+//
+// A proof has three parts: the vertex, the ordered list of the vertices that became final with it,
+// and the proof of the agreement's decision, which contains the hash of that list.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import * as t from '../../../protocol/core/base/formats/codec.ts'
+import type { Batch } from '../../../protocol/features/dag/batch.ts'
+import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
+import { openSuite } from '../../host/index.ts'
+import { type Decision, verifyDecision } from '../agreement/index.ts'
+import type { FinalVertex, VerifiedVertex, Vertex } from './api.ts'
+
+/** Returns the key under which the agreement decides the batches of a DAG. */
+export const agreementKey = (name: string): string => `waypost/dag/${name}`
+
+export function toPublicVertex({ id, author, parents, value, timeMs }: wire.Vertex): Vertex {
+  return { id, author, parents: [...parents], value: decodeCbor(value)[0], time: new Date(timeMs) }
+}
+
+export function toFinalVertices(batch: Batch, decision: Decision): FinalVertex[] {
+  const { number, vertices, order: encodedOrder } = batch
+
+  return t.decode(wire.ORDER, encodedOrder).map(({ isAccepted }, index) => {
+    const vertex = vertices[index] as wire.Vertex
+    return {
+      ...toPublicVertex(vertex),
+      checkpoint: number,
+      index,
+      isAccepted,
+      get proof() {
+        const parts = { vertex: vertex.bytes, encodedOrder, decisionProof: decision.proof }
+        return t.encode(wire.PROOF, parts).slice()
+      },
+    }
+  })
+}
+
+/**
+ * Verifies offline that a vertex is final in the named DAG of the agreement with this id. Check
+ * `isAccepted` to see whether it took effect.
+ *
+ * @throws {WaypostError} `unverified` if the proof is invalid.
+ * @example
+ * const { author, value, isAccepted } = await verifyVertex(vertex.proof, agreement.id, 'seats')
+ */
+export async function verifyVertex<Value = unknown>(
+  proof: Uint8Array,
+  id: string,
+  name: string,
+): Promise<VerifiedVertex<Value>> {
+  if (!(proof instanceof Uint8Array)) {
+    throw new TypeError('verifyVertex: the proof must be a Uint8Array')
+  }
+
+  const invalidProof = () =>
+    new WaypostError('unverified', 'the proof is not valid for this DAG', {
+      hint: 'Check that the proof is complete, and belongs to this DAG.',
+    })
+
+  const parts = t.tryDecode(wire.PROOF, proof.slice())
+  if (parts === undefined) {
+    throw invalidProof()
+  }
+
+  const decision = await verifyDecision(parts.decisionProof, id)
+  if (decision.key !== agreementKey(name)) {
+    throw invalidProof()
+  }
+
+  const summary = wire.decodeValue(wire.SUMMARY, decision.value)
+  if (summary === undefined || summary.orderHash !== wire.computeDigest(parts.encodedOrder)) {
+    throw invalidProof()
+  }
+
+  const vertex = await wire.checkVertex(await openSuite(), wire.deriveScope(id, name), parts.vertex)
+  if (vertex === undefined) {
+    throw invalidProof()
+  }
+
+  const entries = t.tryDecode(wire.ORDER, parts.encodedOrder) ?? []
+  const index = entries.findIndex((entry) => entry.id === vertex.id)
+  if (index < 0) {
+    throw invalidProof()
+  }
+
+  const position = { ...entries[index], checkpoint: summary.checkpointNumber, index }
+  return { ...toPublicVertex(vertex), ...position } as VerifiedVertex<Value>
+}

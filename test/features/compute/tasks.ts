@@ -1,0 +1,26 @@
+// The worker script of test pages and Node peers. A worker with the name 'liar' returns wrong
+// squares.
+
+import { serve } from '../../../client/features/compute/worker.ts'
+
+export const tasks = {
+  /** Sleeps instead of computing, so that many pages can share a few cores. */
+  async square([number, ms]: [number, number]) {
+    await new Promise((resolve) => setTimeout(resolve, ms))
+    return number * number + ((globalThis as { name?: string }).name === 'liar' ? 1 : 0)
+  },
+  echo: (input: unknown) => input,
+  async platform(ms: number) {
+    await new Promise((resolve) => setTimeout(resolve, ms))
+    return 'importScripts' in globalThis ? 'browser' : 'node'
+  },
+  exit: () => process.exit(3),
+  fail() {
+    throw new RangeError('no such number')
+  },
+  spin() {
+    for (;;) {}
+  },
+}
+
+serve(tasks)
