@@ -31,8 +31,9 @@ export interface AgreementAccess {
   /** Resolves once the proposal is decided. There is no timeout. */
   propose(key: string, value: unknown, signal: AbortSignal): Promise<Decision>
   /**
-   * Reports the key's past and future decisions to the claimant, until the signal aborts. In the
-   * voting tab, it also asks the claimant to approve the key's proposals.
+   * Reports the key's past and future decisions to the claimant, until the signal aborts. Pruned
+   * ones are left out, but the newest never is. In the voting tab, it also asks the claimant to
+   * approve the key's proposals.
    */
   claim(key: string, signal: AbortSignal, claimant: Claimant): void
 }

@@ -106,6 +106,7 @@ export interface Agreement<Value = unknown> extends Handle {
    * @throws {WaypostError} `rejected` if too many members said no, and `declined` if another
    * proposal for the same key was decided first. Both are final, whereas after a `timeout` or
    * `quota` the proposal may still be decided. `error.tally` shows how the members answered.
+   * `not-found` means that the outcome was pruned while this client was offline.
    * @example
    * const decision = await agreement.propose('winner', 'ada')
    */
@@ -142,7 +143,8 @@ export interface AgreementEvents<Value = unknown> extends HandleEvents {
   /**
    * Emitted for every decision, including changes to `members`, and the key `device/<member>` when
    * a vote has moved. A listener that you add before the agreement is ready first gets the newest
-   * decision for each key.
+   * decision for each key. So does a client that has missed more than 128 decisions, for the keys
+   * that have changed.
    */
   decision(decision: Decision<Value | readonly PeerId[]>): void
   /**

@@ -43,10 +43,10 @@ export class Claims {
 
   #reportPastDecisions(key: string, claimant: Claimant): void {
     // Each decision is stored as a certificate, which holds the proposal and the votes for it.
-    const { ledger, certificates } = this.#member
+    const { ledger, certificates, memberChanges } = this.#member
     for (const certificate of certificates) {
       if (certificate.proposal.key === key) {
-        const decision = toDecision(ledger.founding, certificates, certificate)
+        const decision = toDecision(ledger.founding, memberChanges, certificate)
         claimant.onDecision(decision)
       }
     }

@@ -14,7 +14,7 @@ export function toPublicProposal(proposal: SignedProposal): Proposal {
 
 /**
  * Converts a certificate into the application's view of a decision. `history` holds every
- * certificate, ordered by number.
+ * change of the members, ordered by number.
  */
 export function toDecision(
   founding: SignedProposal,

@@ -2,6 +2,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Objection } from '../../../protocol/features/agreement/ledger.ts'
+import { WITHDRAWALS_MAX } from '../../../protocol/features/agreement/limits.ts'
 import type { AnswerCounts } from '../../../protocol/features/agreement/member/answers.ts'
 
 /** How many peers an error message lists by their ids. */
@@ -32,6 +33,12 @@ export function objectionError(objection: Objection, key: string): Error {
     )
   }
 
+  if (objection === 'expired') {
+    return new WaypostError('declined', `the proposal for '${key}' has expired`, {
+      hint: `${WITHDRAWALS_MAX} other proposals of this member were rejected while it waited. Propose it again.`,
+    })
+  }
+
   return new WaypostError('declined', `another proposal for '${key}' won`, {
     hint: 'Read the winning value with `get`, and propose again if necessary.',
   })
@@ -44,6 +51,12 @@ export function rejectedError(key: string, tally: AnswerCounts): WaypostError {
   const problem = `the proposal for '${key}' was rejected by ${count}`
 
   return Object.assign(new WaypostError('rejected', problem, { hint: 'See `tally`.' }), { tally })
+}
+
+export function prunedOutcomeError(key: string): WaypostError {
+  return new WaypostError('not-found', `the outcome of the proposal for '${key}' was pruned`, {
+    hint: 'It either lost, or won and has been replaced. Read the current value with `get`.',
+  })
 }
 
 export function voteTimeoutError(key: string, tally: AnswerCounts): WaypostError {
@@ -72,6 +85,12 @@ export function fullError(): WaypostError {
   const problem = 'the edge has reached its storage limit for this agreement'
   return new WaypostError('too-large', problem, {
     hint: 'Continue in the agreement of a new room. Until then, the validators decide over their own links.',
+  })
+}
+
+export function forgedStateError(): WaypostError {
+  return new WaypostError('unverified', 'the edge sent a state that the members have not signed', {
+    hint: 'None of it was used. Report this to the operator of the edge.',
   })
 }
 

@@ -11,6 +11,7 @@ import {
   decodeMessage,
   encodeMessage,
 } from '../../../protocol/features/agreement/crypto/wire.ts'
+import { OPEN_PROPOSALS_MAX, VALIDATORS_MAX } from '../../../protocol/features/agreement/limits.ts'
 import type { VotingRecord } from '../../../protocol/features/agreement/member/types.ts'
 import type { Certificate } from '../../../protocol/features/agreement/types.ts'
 import { type FeatureHost, type Storage, storageBelow } from '../../host/index.ts'
@@ -26,6 +27,11 @@ const RECORD = t.record({
   /** The newest quorum of `prepare` votes that we have seen. Empty if there is none. */
   prepareCertificate: t.rest,
 })
+
+/** The ids of the refused proposals, oldest first. */
+const REFUSALS = t.list(t.sized(t.text, t.u8))
+/** No more proposals can be open. If we forget a refusal, the application is just asked again. */
+const REFUSALS_MAX = OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
 export class MemberStore {
   readonly #host: FeatureHost
@@ -81,26 +87,34 @@ export class MemberStore {
     }
   }
 
-  saveRefusal(proposalId: string): Promise<void> {
-    return this.#storage.commit(new Map([[`refused/${proposalId}`, NO_BYTES]]))
+  async saveRefusal(proposalId: string): Promise<void> {
+    const refusals = new Set(await this.#loadRefusals()).add(proposalId)
+    const newest = [...refusals].slice(-REFUSALS_MAX)
+    await this.#storage.commit(new Map([['refusals', t.encode(REFUSALS, newest)]]))
   }
 
   async hasRefused(proposalId: string): Promise<boolean> {
-    const refusal = await this.#storage.get(`refused/${proposalId}`)
-    return refusal !== undefined
+    return (await this.#loadRefusals()).includes(proposalId)
   }
 
-  saveDecision(certificate: Certificate): Promise<void> {
-    const key = `decisions/${certificate.number}`
-    return this.#storage.commit(new Map([[key, encodeMessage(certificate)]]))
+  async #loadRefusals(): Promise<readonly string[]> {
+    return t.decode(REFUSALS, (await this.#storage.get('refusals')) ?? NO_BYTES)
   }
 
-  /** Yields the decisions in order, because the storage sorts the numbers in keys numerically. */
-  async *decisionsAfter(number: number): AsyncGenerator<Certificate> {
+  /**
+   * Adds and deletes decisions in one transaction. Whichever tabs write, the stored decisions thus
+   * always include the whole state after the newest of them.
+   */
+  saveDecisions(added: readonly Certificate[], pruned: readonly number[]): Promise<void> {
+    const writes = added.map((each) => [`decisions/${each.number}`, encodeMessage(each)] as const)
+    const deletions = pruned.map((number) => [`decisions/${number}`, undefined] as const)
+    return this.#storage.commit(new Map([...writes, ...deletions]))
+  }
+
+  /** The decisions are in order, because the storage sorts the numbers in keys numerically. */
+  async loadDecisionsAfter(number: number): Promise<Certificate[]> {
     const entries = await this.#storage.list('decisions/', { after: `decisions/${number}` })
-    for (const [, bytes] of entries) {
-      yield this.#decodeCertificate(bytes)
-    }
+    return Promise.all(entries.map(([, bytes]) => this.#decodeCertificate(bytes)))
   }
 
   /** We wrote these bytes ourselves, so their kind and signatures need no check. */

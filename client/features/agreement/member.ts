@@ -41,10 +41,7 @@ import { VotingDevice } from './voting-device.ts'
 
 /** What the member passes on to its owner. */
 export type MemberReport =
-  | Extract<
-      MemberEffect,
-      { kind: 'requestApproval' | 'withdraw' | 'decided' | 'proposalLost' | 'conflictingOffers' }
-    >
+  | Exclude<MemberEffect, { kind: 'send' | 'vote' | 'saveRecord' | 'saveRefusal' | 'saveDecisions' }>
   /**
    * The edge has answered our request for decisions. We are caught up if it has no further ones.
    */
@@ -75,8 +72,6 @@ export class RunningMember {
   /** Counts our votes, for the metrics that the client reports to the edge. */
   readonly #participation: Participation
   readonly #votingDevice: VotingDevice
-  /** The decisions up to this number came from storage, so we need not write them back. */
-  #lastLoadedNumber = 0
   /** Limits how many frames from each peer may wait in the queue. */
   readonly #unverifiedFrames = new UnverifiedFrames()
   readonly #queue = new SerialQueue()
@@ -116,9 +111,14 @@ export class RunningMember {
     return this.canVote && this.#releaseTabLock !== undefined
   }
 
-  /** The certificates of all decisions, ordered by number. */
+  /** The certificates of the decisions that have not been pruned, ordered by number. */
   get certificates(): readonly Certificate[] {
-    return this.#machine.decisions
+    return this.#machine.history.decisions
+  }
+
+  /** The certificates of all changes of the members. Later changes are added to this array. */
+  get memberChanges(): readonly Certificate[] {
+    return this.#machine.memberChanges
   }
 
   /** Returns how the voting members have answered one of our proposals. */
@@ -131,7 +131,7 @@ export class RunningMember {
     this.#enqueue(() => this.#runMachine(input))
   }
 
-  /** The edge's frames are not limited, because it sends the whole history in a burst. */
+  /** The edge's frames are not limited, because it sends many decisions in a burst. */
   receiveFromEdge(bytes: Uint8Array): void {
     this.#enqueue(() => this.#verifyAndRun(EDGE, bytes))
   }
@@ -183,10 +183,15 @@ export class RunningMember {
       return
     }
 
-    const message = await checkMessage(this.#host.suite, this.ledger, bytes)
+    const message = await checkMessage(this.#host.suite, this.ledger, bytes, (number) => this.#machine.findPageEpoch(from, number))
+
     // Votes on an earlier or later decision are normal, so they do not count as drops.
     if (message === 'other-decision') {
       return
+    }
+
+    if (message === 'forged' && unverified?.kind === 'snapshot') {
+      return this.#runMachine({ kind: 'forgedSnapshot', from })
     }
 
     if (message === 'malformed' || message === 'forged') {
@@ -253,6 +258,9 @@ export class RunningMember {
 
       case 'saveRefusal':
         return this.#store.saveRefusal(effect.proposal.id)
+
+      case 'saveDecisions':
+        return this.#saveDecisions(effect.added, effect.pruned)
 
       case 'requestApproval':
         return this.#requestApproval(effect.proposal)
@@ -340,33 +348,21 @@ export class RunningMember {
       this.#participation.recordDecision(certificate.number)
     }
 
-    await Promise.all([this.#saveDecision(certificate), this.#votingDevice.check()])
+    await this.#votingDevice.check()
     this.#owner.report({ kind: 'decided', certificate })
   }
 
-  async #saveDecision(certificate: Certificate): Promise<void> {
-    if (this.#host.self.isPersistent && certificate.number > this.#lastLoadedNumber) {
-      await this.#store.saveDecision(certificate)
+  async #saveDecisions(added: readonly Certificate[], pruned: readonly number[]): Promise<void> {
+    if (this.#host.self.isPersistent && added.length + pruned.length > 0) {
+      await this.#store.saveDecisions(added, pruned)
     }
   }
 
   /** Loads stored decisions, including any that another tab has stored in the meantime. */
   async #loadDecisions(): Promise<void> {
-    const { ledger } = this
-
-    for await (const certificate of this.#store.decisionsAfter(ledger.lastNumber)) {
-      // A new peer of a network skips ahead with certificates that only the edge has signed, while
-      // all others have the votes of a quorum. Another tab may have stored the kind that our ledger
-      // does not expect now, which we recognize by its number of votes.
-      const fitsOurLedger = certificate.votes.length === ledger.epoch.quorum
-      if (!fitsOurLedger) {
-        return
-      }
-
-      this.#lastLoadedNumber = certificate.number
-
-      // The machine skips ahead only for the edge, so we name the edge as the sender.
-      await this.#runMachine({ kind: 'message', from: EDGE, message: certificate })
+    const decisions = await this.#store.loadDecisionsAfter(this.ledger.lastNumber)
+    if (decisions.length > 0) {
+      await this.#runMachine({ kind: 'restore', decisions })
     }
   }
 }

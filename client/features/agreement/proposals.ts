@@ -10,7 +10,7 @@ import type { SignedProposal } from '../../../protocol/features/agreement/types.
 import { type CallOptions, type FeatureHost, nowMs, within } from '../../host/index.ts'
 import type { Decision } from './api.ts'
 import { getConsensusCounts } from './consensus-counts.ts'
-import { objectionError, rejectedError, voteTimeoutError } from './errors.ts'
+import { objectionError, prunedOutcomeError, rejectedError, voteTimeoutError } from './errors.ts'
 import { isPeerList, isSupernodesKey } from './keys.ts'
 import type { RunningMember } from './member.ts'
 
@@ -122,6 +122,10 @@ export class Proposals {
         ? rejectedError(proposal.key, this.#member.countAnswers(proposal))
         : objectionError(objection, proposal.key),
     )
+  }
+
+  rejectAsPruned({ id, key }: SignedProposal): void {
+    this.#pendingCalls.get(id)?.reject(prunedOutcomeError(key))
   }
 
   /** As after a timeout, the proposals stay open, and may still be decided. */

@@ -12,7 +12,7 @@ import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { encodeMessage } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { kindOfKey } from '../../../protocol/features/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
-import { EDGE, type SignedProposal } from '../../../protocol/features/agreement/types.ts'
+import { EDGE, type SignedProposal, STORAGE } from '../../../protocol/features/agreement/types.ts'
 import {
   asLoadError,
   type Endpoint,
@@ -29,7 +29,7 @@ import { Claims } from './claims.ts'
 import { toDecision, toPublicProposal } from './decisions.ts'
 import { isThisDevice } from './device-names.ts'
 import { type Callers, EdgeConnection } from './edge-connection.ts'
-import { conflictingOffersError, fullError, haltedError } from './errors.ts'
+import { conflictingOffersError, forgedStateError, fullError, haltedError } from './errors.ts'
 import { differentAgreementError, hasExpectedFounders } from './founding.ts'
 import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'
@@ -273,6 +273,12 @@ export class SharedAgreement {
       case 'proposalLost':
         return this.#proposals.rejectCall(report.proposal, report.objection)
 
+      case 'outcomePruned':
+        return this.#proposals.rejectAsPruned(report.proposal)
+
+      case 'stateRefused':
+        return this.#reportRefusedState(report.from)
+
       case 'edgeStatus':
         if (report.isFull && !this.#isEdgeFull) {
           this.#reportProblem(fullError())
@@ -293,8 +299,8 @@ export class SharedAgreement {
       }
 
       case 'decided': {
-        const { certificates } = this.#localMember
-        const decision = toDecision(this.#ledger.founding, certificates, report.certificate)
+        const { memberChanges } = this.#localMember
+        const decision = toDecision(this.#ledger.founding, memberChanges, report.certificate)
         return this.#applyDecision(decision)
       }
     }
@@ -325,6 +331,20 @@ export class SharedAgreement {
     // The event comes last, so that its listeners see all effects of the decision.
     if (isForApplication) {
       this.#resource.emit('decision', decision)
+    }
+  }
+
+  #reportRefusedState(from: string): void {
+    if (from === STORAGE) {
+      const cause = new Error('some are missing, so they are downloaded again')
+      this.#host.report.failure("loading an agreement's decisions")(cause)
+    } else if (from !== EDGE) {
+      this.#host.report.dropped('forged')
+    } else if (this.#resource.isReady) {
+      this.#reportProblem(forgedStateError())
+    } else {
+      // Opening waits until we have caught up with the edge, which cannot happen now.
+      void this.#resource.end(forgedStateError())
     }
   }
 

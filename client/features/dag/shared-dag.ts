@@ -138,6 +138,12 @@ export class SharedDag {
   }
 
   #receiveDecision(decision: Decision): void {
+    for (const number of this.#decisions.keys()) {
+      if (!this.#machine.usesDecision(number)) {
+        this.#decisions.delete(number)
+      }
+    }
+
     // The decided value is the *summary* of a batch. We and the machine ignore a malformed one.
     const summary = wire.decodeValue(wire.SUMMARY, decision.value)
     if (summary !== undefined) {
@@ -213,8 +219,8 @@ export class SharedDag {
   /** `summary` identifies a batch and the checkpoint that it leads to. */
   #propose(summary: Uint8Array): void {
     this.#agreement.propose(this.#agreementKey, summary, this.#resource.closed).catch((error) => {
-      if (error.code === 'declined' || this.#resource.closed.aborted) {
-        // Another proposal has won, or we have closed.
+      // Another proposal has won or has replaced ours, or we have closed.
+      if (['declined', 'not-found'].includes(error.code) || this.#resource.closed.aborted) {
         return
       }
 

@@ -7,6 +7,7 @@ import {
   signBallot,
   signProposal,
 } from '../../../protocol/features/agreement/crypto/signatures.ts'
+import { StateTree } from '../../../protocol/features/agreement/crypto/state-tree.ts'
 import type { Draft } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
 import {
@@ -46,15 +47,12 @@ export class EdgeSigner {
   }
 
   /**
-   * Certifies a decision with the edge's signature alone. That is valid only in a network's
+   * Certifies the first decision with the edge's signature alone. That is valid only in a network's
    * agreement, where the edge is the sole founding member.
    */
-  async certify(
-    founding: SignedProposal,
-    number: number,
-    proposal: SignedProposal,
-  ): Promise<Certificate> {
-    const step = { phase: 'commit', number, round: EDGE_ROUND } as const
+  async certifyFirst(founding: SignedProposal, proposal: SignedProposal): Promise<Certificate> {
+    const state = new StateTree().with(1, proposal.id).digest
+    const step = { phase: 'commit', number: 1, round: EDGE_ROUND, state } as const
     const vote = await this.signBallot(founding, { ...step, proposal: proposal.id })
 
     return { kind: 'certificate', ...step, proposal, votes: [vote] }

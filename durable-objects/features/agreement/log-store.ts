@@ -4,15 +4,16 @@
 //   seed               the seed of the key with which the edge signs
 //   founding           the proposal that created the agreement
 //   epoch              the proposal with the current member list, once that has changed
-//   head               the next decision's number, and the size of the log
-//   decision/<number>  a decision's encoded certificate
+//   head               the next decision's number
+//   history            the size of the decisions that are kept, and which of them are replaced
+//   decision/<number>  a decision's certificate, until it is pruned
 //   entry/<key>        the newest decision for a key
 //   open/<id>          a proposal that awaits a decision
 //   offer              the proposal that the edge has most recently put to the vote
 
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { encodeMessage } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
+import { type DecisionRows, EMPTY_HISTORY, type HistorySummary } from '../../../protocol/features/agreement/history.ts'
 import {
   Ledger,
   type LedgerEntries,
@@ -20,28 +21,59 @@ import {
 } from '../../../protocol/features/agreement/ledger.ts'
 import type { OfferRecord } from '../../../protocol/features/agreement/log/machine.ts'
 import type { Certificate, SignedProposal } from '../../../protocol/features/agreement/types.ts'
-import { CheckpointIndex } from './checkpoint-index.ts'
 
-interface Head {
-  /** The number that the next decision will have. */
-  readonly number: number
-  /** The total size of all decisions. */
-  readonly bytes: number
-}
+/** The number is padded, so that the rows are listed in the order of their decisions. */
+const decisionKey = (number: number) => `decision/${String(number).padStart(10, '0')}`
 
-/** Returns a copy, because storing a view would store the whole buffer behind it. */
-export function encodeForStorage(certificate: Certificate): Uint8Array {
-  return encodeMessage(certificate).slice()
+/** The rows in which the log's machine keeps its history. */
+class StoredDecisions implements DecisionRows {
+  readonly #kv: SyncKvStorage
+
+  constructor(kv: SyncKvStorage) {
+    this.#kv = kv
+  }
+
+  get summary(): HistorySummary {
+    return this.#kv.get<HistorySummary>('history') ?? EMPTY_HISTORY
+  }
+
+  set summary(summary: HistorySummary) {
+    this.#kv.put('history', summary)
+  }
+
+  get(number: number): Certificate | undefined {
+    return this.#kv.get<Certificate>(decisionKey(number))
+  }
+
+  add(certificate: Certificate): void {
+    // The signatures are copied, because storing a view would store the whole frame behind it.
+    const votes = certificate.votes.map(({ signer, keyAndSignature }) => ({
+      signer,
+      keyAndSignature: keyAndSignature.slice(),
+    }))
+
+    this.#kv.put(decisionKey(certificate.number), { ...certificate, votes })
+  }
+
+  delete(number: number): void {
+    this.#kv.delete(decisionKey(number))
+  }
+
+  *listFrom(number: number): Generator<Certificate> {
+    const range = { prefix: 'decision/', start: decisionKey(number) }
+    for (const [, certificate] of this.#kv.list<Certificate>(range)) {
+      yield certificate
+    }
+  }
 }
 
 export class LogStore {
-  /** Filled only in a network's agreement. */
-  readonly checkpointIndex: CheckpointIndex
+  readonly decisions: DecisionRows
   readonly #kv: SyncKvStorage
   readonly #bytesMax: number
 
   constructor(kv: SyncKvStorage, bytesMax: number) {
-    this.checkpointIndex = new CheckpointIndex(kv)
+    this.decisions = new StoredDecisions(kv)
     this.#kv = kv
     this.#bytesMax = bytesMax
   }
@@ -52,11 +84,11 @@ export class LogStore {
   }
 
   get isFull(): boolean {
-    return this.#head.bytes >= this.#bytesMax
+    return this.decisions.summary.bytes >= this.#bytesMax
   }
 
   get nextNumber(): number {
-    return this.#head.number
+    return this.#kv.get<number>('head') ?? 1
   }
 
   loadOrCreateSeed(): Uint8Array {
@@ -90,22 +122,11 @@ export class LogStore {
       .sort((a, b) => a.timeMs - b.timeMs)
 
     const entries: LedgerEntries = {
-      get: (key) => this.loadEntry(key),
-      set: (key, entry) => {
-        if (ledger.isNetworkWide) {
-          this.checkpointIndex.add(entry.number, this.loadEntry(key)?.number)
-        }
-
-        this.#kv.put(`entry/${key}`, entry)
-      },
+      get: (key) => this.#kv.get<LedgerEntry>(`entry/${key}`),
+      set: (key, entry) => this.#kv.put(`entry/${key}`, entry),
     }
 
-    const ledger = new Ledger(founding, { entries, nextNumber: this.nextNumber, epoch, open })
-    return ledger
-  }
-
-  loadEntry(key: string): LedgerEntry | undefined {
-    return this.#kv.get<LedgerEntry>(`entry/${key}`)
+    return new Ledger(founding, { entries, nextNumber: this.nextNumber, epoch, open })
   }
 
   saveProposal(proposal: SignedProposal): void {
@@ -124,24 +145,12 @@ export class LogStore {
     return this.#kv.get<OfferRecord>('offer')
   }
 
-  saveDecision(certificate: Certificate): void {
-    const { number, proposal } = certificate
-    const encoded = encodeForStorage(certificate)
-
-    this.#kv.put(`decision/${number}`, encoded)
-    this.#kv.put('head', { number: number + 1, bytes: this.#head.bytes + encoded.length })
+  /** Records where the ledger stands after a decision. */
+  saveProgress({ number, proposal }: Certificate): void {
+    this.#kv.put('head', number + 1)
 
     if (proposal.key === 'members') {
       this.#kv.put('epoch', proposal)
     }
-  }
-
-  /** Returns the encoded certificate of a decision between 1 and `nextNumber - 1`. */
-  loadDecision(number: number): Uint8Array {
-    return this.#kv.get(`decision/${number}`) as Uint8Array
-  }
-
-  get #head(): Head {
-    return this.#kv.get<Head>('head') ?? { number: 1, bytes: 0 }
   }
 }

@@ -102,7 +102,7 @@ export class NetworkMembers {
 
     // Nobody could vote on the first list, so the edge decides it alone.
     if (isFirstList) {
-      await log.submitOwn(await signer.certify(ledger.founding, ledger.nextNumber, proposal))
+      await log.submitOwn(await signer.certifyFirst(ledger.founding, proposal))
     } else {
       await log.submitOwn({ kind: 'proposal', proposal })
     }

@@ -34,7 +34,6 @@ import type {
 import { suite } from '../../core/native-suite.ts'
 import { EdgeSigner } from './edge-signer.ts'
 import type { LogStore } from './log-store.ts'
-import { encodeHead, SyncResponder } from './sync-responder.ts'
 
 export interface LogOwner {
   readonly store: LogStore
@@ -144,7 +143,7 @@ export class StoredLog {
     charge: Charge,
   ): Promise<FrameOutcome> {
     const machine = this.#foundedMachine
-    const message = await checkMessage(suite, machine.ledger, bytes)
+    const message = await checkMessage(suite, machine.ledger, bytes, (number) => machine.snapshots.findEpoch(from, number))
     if (message === 'malformed' || message === 'forged') {
       return { kind: 'invalid' }
     }
@@ -156,8 +155,8 @@ export class StoredLog {
     }
 
     if (message.kind === 'sync') {
-      const response = await new SyncResponder(machine, this.#store, this.signer).respond(message)
-      return { kind: 'reply', frame: encodeBatch(response) }
+      const response = [...machine.answerSync(from, message), this.#head]
+      return { kind: 'reply', frame: encodeBatch(response.map(encodeMessage)) }
     }
 
     // Somebody else's proposal is no forgery, but only its proposer may submit it.
@@ -173,8 +172,10 @@ export class StoredLog {
 
     const effects = await this.#dispatch(from, message)
 
-    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
-    if (cost !== undefined && !effects.some(addsToStorage)) {
+    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing. A
+    // page of a snapshot is stored later, with the last one.
+    const isStored = message.kind === 'snapshot' || effects.some(addsToStorage)
+    if (cost !== undefined && !isStored) {
       this.#owner.payments.refund(payer, cost)
     }
 
@@ -196,7 +197,7 @@ export class StoredLog {
     }
 
     const lastOffer = this.#store.loadOffer()
-    this.#machine = new LogMachine(ledger, lastOffer)
+    this.#machine = new LogMachine(ledger, lastOffer, this.#store.decisions)
 
     // Votes are not stored, so we have lost them if the object has hibernated with its sockets
     // open. The members send them again when we announce which decision we are working on.
@@ -253,8 +254,11 @@ export class StoredLog {
       case 'storeOffer':
         return this.#store.saveOffer(effect.record)
 
-      case 'storeDecision':
-        this.#store.saveDecision(effect.certificate)
+      case 'announceHead':
+        return this.#broadcastHead()
+
+      case 'decided':
+        this.#store.saveProgress(effect.certificate)
         if (this.#store.isFull) {
           this.#broadcastHead()
         }
@@ -263,12 +267,16 @@ export class StoredLog {
     }
   }
 
-  /** Tells all peers the number of the next decision, and whether the log is full. */
   #broadcastHead(): void {
-    this.#owner.broadcast(encodeBatch([encodeHead(this.#store)]))
+    this.#owner.broadcast(encodeBatch([encodeMessage(this.#head)]))
+  }
+
+  /** Tells a peer the number of the next decision, and whether the log is full. */
+  get #head(): Message {
+    return { kind: 'head', number: this.#store.nextNumber, isFull: this.#store.isFull }
   }
 }
 
 function addsToStorage({ kind }: LogEffect): boolean {
-  return kind === 'storeProposal' || kind === 'storeOffer' || kind === 'storeDecision'
+  return kind === 'storeProposal' || kind === 'storeOffer' || kind === 'decided'
 }

@@ -49,5 +49,10 @@ export function costOfMessage(
     return { rows: DECISION_ROWS, bytes: storedBytes }
   }
 
+  // The same, for several decisions. They are stored only with the snapshot's last page.
+  if (message.kind === 'snapshot') {
+    return { rows: DECISION_ROWS * message.decisions.length, bytes: storedBytes }
+  }
+
   return undefined
 }

@@ -17,7 +17,7 @@ export type KeyKind =
   | 'role'
   /** `device/<member>` names the device from which the member votes on later decisions. */
   | 'device'
-  /** `withdrawn/<member>/<proposal id>` closes one of the member's proposals for good. */
+  /** `withdrawn/<member>/<proposal id>` closes one of the member's proposals. */
   | 'withdrawn'
   | 'application'
 

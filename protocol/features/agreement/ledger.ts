@@ -8,17 +8,22 @@
 //
 // *Housekeeping* keys are those that a member sets about itself: `device/…` moves its vote to
 // another of its devices, and `withdrawn/…` withdraws one of its proposals.
+//
+// Only a member's newest few withdrawals are remembered. So that forgetting one does not revive its
+// proposal, all proposals that the member made before the oldest remembered one have *expired*.
+// Nobody can make the proposals of another member expire.
 
 import { Epoch, foundingEdgeId, listedMembers } from './epoch.ts'
 import {
   isHousekeepingKey,
   isRuleKey,
   isValidValue,
+  kindOfKey,
   memberInKey,
   needsModerator,
   withdrawalKey,
 } from './keys.ts'
-import { OPEN_PROPOSALS_MAX } from './limits.ts'
+import { OPEN_PROPOSALS_MAX, WITHDRAWALS_MAX } from './limits.ts'
 import type { SignedProposal } from './types.ts'
 
 /** The newest decision for a key. The value is included only if the rules depend on it. */
@@ -26,6 +31,12 @@ export interface LedgerEntry {
   /** The number of that decision. */
   readonly number: number
   readonly value: unknown
+}
+
+/** The entry `withdrawn/<member>` has a list of these as its value, oldest first. */
+interface Withdrawal {
+  readonly key: string
+  readonly number: number
 }
 
 export interface LedgerEntries {
@@ -46,6 +57,8 @@ export type Objection =
   /** The key's built-in rules do not allow the value. */
   | 'invalid'
   | 'withdrawn'
+  /** The proposer has withdrawn too many proposals since it made this one. */
+  | 'expired'
 
 /** The state from which a ledger continues. A new ledger needs none of it. */
 export interface StoredLedger {
@@ -107,15 +120,6 @@ export class Ledger {
     return this.founding.proposer === this.edgeId
   }
 
-  /**
-   * True while the edge is still the only member of a network's agreement. A new peer may then
-   * skip ahead with a *checkpoint*: the newest decision for each key, signed by the edge alone,
-   * and ending with the current member list.
-   */
-  get acceptsCheckpoint(): boolean {
-    return this.isNetworkWide && this.epoch.id === this.founding.id
-  }
-
   isBanned(peerOrUser: string): boolean {
     return this.#decidedValue(`ban/${peerOrUser}`) === true
   }
@@ -141,7 +145,8 @@ export class Ledger {
   /** Returns the reason why the proposal may not be decided now, or undefined if it may. */
   findObjection(proposal: SignedProposal): Objection | undefined {
     const { key, value, seen } = proposal
-    if (this.#entries.get(withdrawalKey(proposal)) !== undefined) {
+    const withdrawals = this.#withdrawalsOf(proposal.proposer)
+    if (withdrawals.some((each) => each.key === withdrawalKey(proposal))) {
       return 'withdrawn'
     }
 
@@ -149,8 +154,13 @@ export class Ledger {
       return 'unknown-past'
     }
 
-    if (this.#isDecidedAfter(key, seen)) {
+    if (this.isDecidedAfter(key, seen) || withdrawals.some((each) => each.key === key)) {
       return 'conflict'
+    }
+
+    const oldestOfFullList = withdrawals.at(-WITHDRAWALS_MAX)
+    if (oldestOfFullList !== undefined && seen < oldestOfFullList.number) {
+      return 'expired'
     }
 
     if (!isValidValue(key, value)) {
@@ -228,27 +238,58 @@ export class Ledger {
     return oldest
   }
 
-  /** Moves on to a later decision, because a checkpoint has left out those in between. */
-  skipTo(nextNumber: number): void {
-    this.#nextNumber = nextNumber
-  }
-
   /**
-   * Makes the proposal the next decision. Returns the other open proposals that the rules now
-   * forbid.
+   * Applies a decision, and returns the number of the earlier one that it replaces, if any. Only a
+   * snapshot leaves out numbers. Call `closeForbidden` once all decisions have been applied.
    */
-  append(proposal: SignedProposal): readonly SignedProposal[] {
-    // We keep only the values that our own rules read, such as bans and roles.
-    const value = isRuleKey(proposal.key) ? proposal.value : undefined
-    this.#entries.set(proposal.key, { number: this.#nextNumber, value })
-    this.#nextNumber++
+  append(proposal: SignedProposal, number = this.#nextNumber): number | undefined {
+    const { id, key } = proposal
+    this.#nextNumber = number + 1
+    this.#open.delete(id)
 
-    if (proposal.key === 'members') {
-      this.#epoch = new Epoch(proposal)
+    if (kindOfKey(key) === 'withdrawn') {
+      return this.#addWithdrawal(proposal.proposer, { key, number })
     }
 
-    this.#open.delete(proposal.id)
+    // We keep only the values that our own rules read, such as bans and roles.
+    const previous = this.#entries.get(key)
+    this.#entries.set(key, { number, value: isRuleKey(key) ? proposal.value : undefined })
 
+    // Earlier lists of members stay, because they show who was entitled to vote on later ones.
+    if (key === 'members') {
+      this.#epoch = new Epoch(proposal)
+      return undefined
+    }
+
+    return previous?.number
+  }
+
+  /** Returns the number of the withdrawal that is forgotten to make room, if any. */
+  #addWithdrawal(member: string, withdrawal: Withdrawal): number | undefined {
+    const withdrawals = [...this.#withdrawalsOf(member), withdrawal]
+    const forgotten = withdrawals.length > WITHDRAWALS_MAX ? withdrawals.shift() : undefined
+    this.#entries.set(`withdrawn/${member}`, { number: withdrawal.number, value: withdrawals })
+
+    return forgotten?.number
+  }
+
+  #withdrawalsOf(member: string): readonly Withdrawal[] {
+    return (this.#decidedValue(`withdrawn/${member}`) ?? []) as Withdrawal[]
+  }
+
+  /** Returns a ledger on which to try out decisions. It is valid until this one changes. */
+  fork(): Ledger {
+    const changes = new Map<string, LedgerEntry>()
+    const entries: LedgerEntries = {
+      get: (key) => changes.get(key) ?? this.#entries.get(key),
+      set: (key, entry) => changes.set(key, entry),
+    }
+
+    return new Ledger(this.founding, { entries, nextNumber: this.#nextNumber, epoch: this.#epoch })
+  }
+
+  /** Closes the open proposals that the rules now forbid, and returns them. */
+  closeForbidden(): readonly SignedProposal[] {
     const forbidden = [...this.#open.values()].filter(
       (other) => this.findObjection(other) !== undefined,
     )
@@ -263,7 +304,7 @@ export class Ledger {
     return this.#entries.get(key)?.value
   }
 
-  #isDecidedAfter(key: string, seen: number): boolean {
+  isDecidedAfter(key: string, seen: number): boolean {
     const decidedAt = this.#entries.get(key)?.number ?? 0
     return decidedAt > seen
   }
@@ -287,7 +328,7 @@ export class Ledger {
       const current = this.votingDevice(peer)
       const isMoved = current !== undefined && current !== device
 
-      if (isMoved && !this.#isDecidedAfter(`device/${peer}`, list.seen)) {
+      if (isMoved && !this.isDecidedAfter(`device/${peer}`, list.seen)) {
         return true
       }
     }

@@ -23,6 +23,17 @@ export const VALUE_BYTES_MAX = 16 * KIB
 export const RULE_VALUE_BYTES_MAX = 128
 /** Maximum number of open proposals per validator. A further proposal replaces its oldest. */
 export const OPEN_PROPOSALS_MAX = 8
+/**
+ * How many withdrawals of each member are remembered. Its proposals from before those have expired.
+ * This is enough for all of a member's open proposals to be rejected together.
+ */
+export const WITHDRAWALS_MAX = OPEN_PROPOSALS_MAX
+/**
+ * This many of the newest decisions are kept even if later ones have replaced them. A peer that is
+ * further behind skips to the current state. Four busy DAGs can each supply the batches of 32
+ * decisions. With four validators these decisions take 2.7 MB, and with 64 they take 30 MB.
+ */
+export const RECENT_DECISIONS = 128
 
 /**
  * Each round of voting has a leader. After this long without progress, the validators move on to
@@ -38,11 +49,17 @@ export const LEADER_TIMEOUT_MAX_MS = 60_000
  */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
 /**
- * A new peer can download a *checkpoint*, the newest decision for each key, instead of the whole
- * log. It arrives in pages of this many decisions. The edge certifies them in place of the
- * validators, so each takes at most 27 kB, and a page fits into one frame.
+ * An answer to `sync` ends with the decision that takes it to this size. Together with the largest
+ * decision, it still fits into one frame.
  */
-export const CHECKPOINT_PAGE_DECISIONS = 16
+export const PAGE_BYTES = 256 * KIB
+/**
+ * The memory for unfinished snapshots at a peer, which is enough for the largest state that an edge
+ * stores, and at the edge, where it is a quarter of a Durable Object's memory. Beyond that, the
+ * largest download is cancelled.
+ */
+export const PEER_SNAPSHOT_BYTES_MAX = 256 * MIB
+export const EDGE_SNAPSHOT_BYTES_MAX = 32 * MIB
 /**
  * Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit
  * closes its oldest socket.

@@ -33,7 +33,7 @@ export const AGREEMENT_SETTINGS = {
 }
 
 export const AGREEMENT_LOG_LIMITS = {
-  /** Bytes of decisions that the edge stores for one agreement. */
+  /** Bytes of decisions that the edge keeps for one agreement. Pruned ones do not count. */
   AGREEMENT_BYTES_MAX: 256 * MIB,
   /**
    * How long a peer must be connected to become a member of the network's agreement. The edge

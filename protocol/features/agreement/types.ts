@@ -55,7 +55,12 @@ export interface Ballot {
   readonly round: number
   /** The id of the proposal. */
   readonly proposal: string
+  /** The digest of the state that this decision leads to (see history.ts), or `NO_STATE`. */
+  readonly state: string
 }
+
+/** An offer certifies no state, and has these 32 zero bytes in place of a digest. */
+export const NO_STATE = 'A'.repeat(43)
 
 /** One member's signature of a ballot. */
 export interface VoteSignature {
@@ -73,7 +78,7 @@ export interface Vote extends Ballot, VoteSignature {
  * The signatures that complete a phase: the leader's for an offer, and otherwise those of a quorum.
  * Unlike a ballot, it carries the whole proposal, which its recipient may have missed.
  */
-export interface Certificate extends Pick<Ballot, 'phase' | 'number' | 'round'> {
+export interface Certificate extends Pick<Ballot, 'phase' | 'number' | 'round' | 'state'> {
   readonly kind: 'certificate'
   readonly proposal: SignedProposal
   /** All of them sign the same ballot, which the fields above describe. */
@@ -98,12 +103,23 @@ interface ProposalMessage {
 }
 
 /** Requests the decisions that the sender lacks. */
-interface SyncRequest {
+export interface SyncRequest {
   readonly kind: 'sync'
   /** The number of the first decision to send. */
   readonly number: number
-  /** If true, the edge may leave out decisions that later ones have replaced. */
-  readonly acceptsCheckpoint: boolean
+  /** True if the sender has the earlier pages of a snapshot, and wants the next one. */
+  readonly continuesSnapshot: boolean
+}
+
+/** Answers `sync` if the requested decisions have been pruned. snapshots.ts collects the pages. */
+export interface SnapshotPage {
+  readonly kind: 'snapshot'
+  /** The number that was requested. */
+  readonly number: number
+  /** True if the page ends with the sender's newest decision. */
+  readonly isLast: boolean
+  /** The next decisions that are still in force, in order. */
+  readonly decisions: readonly Certificate[]
 }
 
 /** Ends the edge's response to `sync`. It is also a peer's response to an outdated status. */
@@ -125,9 +141,11 @@ interface Answer {
   readonly isApproved: boolean
 }
 
-export type Message = Vote | Certificate | Status | ProposalMessage | SyncRequest | Head | Answer
+export type Message = Vote | Certificate | Status | ProposalMessage | SyncRequest | Head | Answer | SnapshotPage
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'
 export const VALIDATORS = 'validators'
 export const EVERYONE = 'everyone'
+/** The sender of the decisions that a peer loads from its own storage. */
+export const STORAGE = 'storage'

@@ -58,7 +58,7 @@ export class Tally {
 
   /** Counts a vote for `proposal`. Returns a certificate if this vote completes the phase. */
   add(vote: Vote, proposal: SignedProposal, epoch: Epoch): Certificate | undefined {
-    const { phase, number, round } = vote
+    const { phase, number, round, state } = vote
     const bySigner = this.#votes.get(phase) ?? new Map<string, Vote>()
     if (vote.proposal !== proposal.id || bySigner.has(vote.signer)) {
       return undefined
@@ -70,11 +70,15 @@ export class Tally {
     // An offer needs only the leader's own signature.
     const needed = phase === 'offer' ? 1 : epoch.quorum
 
+    // The edge does not know the state's digest. Honest validators all sign the same one, so a
+    // vote with another digest never becomes part of a quorum.
+    const votes = [...bySigner.values()].filter((each) => each.state === state)
+
     // The count must match exactly, so that further votes do not produce the certificate again.
-    if (bySigner.size !== needed) {
+    if (votes.length !== needed) {
       return undefined
     }
 
-    return { kind: 'certificate', phase, number, round, proposal, votes: [...bySigner.values()] }
+    return { kind: 'certificate', phase, number, round, state, proposal, votes }
   }
 }

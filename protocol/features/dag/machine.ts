@@ -14,6 +14,7 @@
 
 import * as t from '../../core/base/formats/codec.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
+import { RECENT_DECISIONS } from '../agreement/limits.ts'
 import { type Batch, FIRST_CHECKPOINT } from './batch.ts'
 import { BatchHistory } from './batch-history.ts'
 import { Candidates } from './candidates.ts'
@@ -80,6 +81,12 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
   /** True if the agreement has decided batches that we have not applied. */
   get isBehind(): boolean {
     return this.#unappliedDecisions.size > 0
+  }
+
+  /** True if we keep this checkpoint's batch, or may still apply it. */
+  usesDecision(checkpointNumber: number): boolean {
+    const isKept = this.history.some(({ number }) => number === checkpointNumber)
+    return isKept || this.#unappliedDecisions.has(checkpointNumber)
   }
 
   receive(input: DagInput, nowMs: number): readonly DagEffect[] {
@@ -234,7 +241,9 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
     if (kind === 'proposed') {
       this.#review.add(id, summary)
     } else {
+      // Nobody keeps the batches of much older decisions, so we will have to skip those.
       this.#unappliedDecisions.set(summary.checkpointNumber, summary)
+      this.#forgetDecisionsUpTo(summary.checkpointNumber - RECENT_DECISIONS)
     }
   }
 
@@ -354,16 +363,18 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
 
   #adoptCheckpoint(checkpoint: wire.Checkpoint): void {
     this.#checkpoint = checkpoint
-
-    for (const number of this.#unappliedDecisions.keys()) {
-      if (number <= checkpoint.number) {
-        this.#unappliedDecisions.delete(number)
-      }
-    }
-
+    this.#forgetDecisionsUpTo(checkpoint.number)
     this.#candidates = new Candidates(checkpoint, this.pool, this.#context.apply)
     this.#syncClient.reset()
     this.#restartProposing()
+  }
+
+  #forgetDecisionsUpTo(checkpointNumber: number): void {
+    for (const number of this.#unappliedDecisions.keys()) {
+      if (number <= checkpointNumber) {
+        this.#unappliedDecisions.delete(number)
+      }
+    }
   }
 
   // ---- requests (sync-client.ts explains their reasons) -----------------------------------------

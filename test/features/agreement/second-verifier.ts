@@ -104,7 +104,7 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
 
   while (!isDone()) {
     need(epoch.key === 'members' || (epoch.key === 'founding' && last === undefined))
-    const header = take(4 + 1 + 4)
+    const header = take(4 + 1 + 4 + 32)
     const number = header.readUInt32BE(0)
     const proposal = await parseProposal(counted(2))
     need(

@@ -3,8 +3,8 @@
 //
 // A round of voting has three phases: its leader signs an `offer` of one proposal, and the voting
 // members then sign `prepare` and `commit`. Each signs a *ballot*, which names the decision, round,
-// phase and proposal. A *certificate* holds the signatures that complete a phase. Members can
-// change, so a vote counts only in its *epoch*, the period of one member list.
+// phase, proposal and resulting state. A *certificate* holds the signatures that complete a phase.
+// Members can change, so a vote counts only in its *epoch*, the period of one member list.
 //
 // Decoding derives each `signer` and `proposer` from the public key next to the signature, so a
 // valid signature proves those ids.
@@ -13,7 +13,7 @@ import { tryDecode } from '../../../core/base/formats/basic-codecs.ts'
 import { concat, utf8 } from '../../../core/base/formats/bytes.ts'
 import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../../core/crypto/suite.ts'
-import type { Epoch } from '../epoch.ts'
+import { Epoch } from '../epoch.ts'
 import type { Ledger } from '../ledger.ts'
 import { isSorted } from '../peer-order.ts'
 import type { Ballot, Certificate, Message, SignedProposal, VoteSignature } from '../types.ts'
@@ -136,8 +136,8 @@ async function areValidatorVotes(
   return areSignaturesValid(crypto, encodeBallot(epoch.id, ballot), votes)
 }
 
-function toBallot({ number, round, phase, proposal }: Certificate): Ballot {
-  return { number, round, phase, proposal: proposal.id }
+function toBallot({ number, round, phase, state, proposal }: Certificate): Ballot {
+  return { number, round, phase, state, proposal: proposal.id }
 }
 
 /** The signers must be in ascending order, which ensures that none of them is counted twice. */
@@ -168,8 +168,29 @@ async function isSignedOffer(
   )
 }
 
+/** Resolves to true if each decision has the votes of the members that were listed before it. */
+async function areCertified(
+  crypto: Crypto,
+  firstEpoch: Epoch,
+  decisions: readonly Certificate[],
+): Promise<boolean> {
+  let epoch = firstEpoch
+
+  for (const certificate of decisions) {
+    if (!(await hasQuorum(crypto, epoch, certificate))) {
+      return false
+    }
+
+    if (certificate.proposal.key === 'members') {
+      epoch = new Epoch(certificate.proposal)
+    }
+  }
+
+  return true
+}
+
 /** Checks the signatures that a message of this kind must carry. */
-async function isAuthentic(crypto: Crypto, ledger: Ledger, message: Message): Promise<boolean> {
+async function isAuthentic(crypto: Crypto, ledger: Ledger, epoch: Epoch, message: Message): Promise<boolean> {
   switch (message.kind) {
     case 'proposal': {
       // Two peers may try to found the agreement at once. The loser's founding proposal does not
@@ -180,13 +201,16 @@ async function isAuthentic(crypto: Crypto, ledger: Ledger, message: Message): Pr
 
     case 'vote': {
       const { signer, keyAndSignature, ...ballot } = message
-      return areValidatorVotes(crypto, ledger.epoch, ballot, [{ signer, keyAndSignature }])
+      return areValidatorVotes(crypto, epoch, ballot, [{ signer, keyAndSignature }])
     }
 
     case 'certificate':
       return message.phase === 'offer'
         ? isSignedOffer(crypto, ledger, message)
-        : hasQuorum(crypto, ledger.epoch, message)
+        : hasQuorum(crypto, epoch, message)
+
+    case 'snapshot':
+      return areCertified(crypto, epoch, message.decisions)
 
     // The remaining kinds are not signed. The link or the socket authenticates their sender.
     default:
@@ -197,11 +221,13 @@ async function isAuthentic(crypto: Crypto, ledger: Ledger, message: Message): Pr
 /**
  * Resolves to the message if all of its signatures are valid, or to the reason for dropping the
  * message if it is malformed or cannot be verified. The ledger must not change during the call.
+ * `findPageEpoch` is `Snapshots.findEpoch` for the message's sender.
  */
 export async function checkMessage(
   crypto: Crypto,
   ledger: Ledger,
   bytes: Uint8Array,
+  findPageEpoch: (number: number) => Epoch | undefined,
 ): Promise<Message | 'other-decision' | 'malformed' | 'forged'> {
   const parsed = tryDecode(MESSAGE, bytes)
   if (parsed === undefined) {
@@ -209,20 +235,14 @@ export async function checkMessage(
   }
 
   // The ledger knows the members only for the current decision, so we cannot verify votes on any
-  // other. The exception is a new peer in a network's agreement. Its ledger still has the edge as
-  // the only member, and the edge signs a selection of later decisions for it (a *checkpoint*).
+  // other. Likewise, a page of a snapshot must continue from members that we know.
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
-  const isForOtherDecision = hasVotes && parsed.number !== ledger.nextNumber
-  if (isForOtherDecision && !ledger.acceptsCheckpoint) {
+  const epoch = parsed.kind === 'snapshot' ? findPageEpoch(parsed.number) : ledger.epoch
+  if (epoch === undefined || (hasVotes && parsed.number !== ledger.nextNumber)) {
     return 'other-decision'
   }
 
   const message = await messageWithIds(crypto.hash, parsed)
-  if (await isAuthentic(crypto, ledger, message)) {
-    return message
-  }
-
-  // Votes on another decision may be genuine, but come from members that we do not know yet.
-  return isForOtherDecision ? 'other-decision' : 'forged'
+  return (await isAuthentic(crypto, ledger, epoch, message)) ? message : 'forged'
 }

@@ -51,11 +51,12 @@ const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
 const PROPOSAL = t.mapped(t.sized(t.rest), parseProposal, ({ bytes }) => bytes)
 
 const SIGNED = { keyAndSignature: t.bytes(KEY_AND_SIGNATURE_BYTES) }
-/** Says which step of which decision a vote belongs to. */
+/** Says which step of which decision a vote belongs to, and to which state it leads. */
 const VOTING_STEP = {
   number: t.u32,
   phase: t.oneOf('offer', 'prepare', 'commit'),
   round: t.u32,
+  state: ID,
 }
 /** What a vote signs. `scope` is the id of the member list, or of the agreement in an offer. */
 const BALLOT = t.record({ scope: ID, ...VOTING_STEP, proposal: ID })
@@ -75,12 +76,14 @@ const MESSAGE_KINDS = {
   certificate: CERTIFICATE,
   /** Which round of voting the sender wants to move to, and which proposals it approves. */
   status: { number: t.u32, round: t.u32, approved: t.list(ID, { max: APPROVALS_MAX }) },
-  /** Requests the decisions from `number` on. A checkpoint omits those that were replaced. */
-  sync: { number: t.u32, acceptsCheckpoint: t.flag },
+  /** Requests the decisions from `number` on. */
+  sync: { number: t.u32, continuesSnapshot: t.flag },
   /** Which decision the sender is working on, and whether the edge's storage is full. */
   head: { number: t.u32, isFull: t.flag },
   /** Tells a proposer whether the sender approves. */
   answer: { proposalId: ID, isApproved: t.flag },
+  /** A page of the decisions from `number` on that are still in force. */
+  snapshot: { number: t.u32, isLast: t.flag, decisions: t.list(CERTIFICATE) },
 }
 export const MESSAGE = t.union(MESSAGE_KINDS)
 
@@ -102,6 +105,10 @@ export function encodeBallot(scope: string, ballot: Ballot): Uint8Array {
 }
 
 export function encodeMessage(message: Message): Uint8Array {
+  if (message.kind === 'snapshot') {
+    return t.encode(MESSAGE, { ...message, decisions: message.decisions.map(withSortedVotes) })
+  }
+
   return t.encode(MESSAGE, message.kind === 'certificate' ? withSortedVotes(message) : message)
 }
 
@@ -177,6 +184,11 @@ export async function messageWithIds(
 
   if (message.kind === 'vote') {
     return { ...message, ...(await withSignerId(hash, message.keyAndSignature)) }
+  }
+
+  if (message.kind === 'snapshot') {
+    const decisions = message.decisions.map((each) => certificateWithIds(hash, each))
+    return { ...message, decisions: await Promise.all(decisions) }
   }
 
   return message.kind === 'certificate' ? certificateWithIds(hash, message) : message

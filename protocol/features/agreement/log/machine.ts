@@ -10,14 +10,20 @@
 // towards a quorum, and safety does not depend on it.
 
 import type { Machine } from '../../../core/base/machine-interface.ts'
+import { type DecisionRows, History } from '../history.ts'
 import type { Ledger } from '../ledger.ts'
+import { EDGE_SNAPSHOT_BYTES_MAX } from '../limits.ts'
+import { Snapshots } from '../snapshots.ts'
 import {
   type Ballot,
   type Certificate,
   EDGE_ROUND,
   type Message,
+  NO_STATE,
   type SignedProposal,
+  type SnapshotPage,
   type Status,
+  type SyncRequest,
   type Vote,
 } from '../types.ts'
 import { Approvals, Tally } from '../vote-counts.ts'
@@ -49,7 +55,10 @@ export type LogEffect =
   /** `to` lists the recipients, unless the message is for all peers. */
   | { readonly kind: 'broadcast'; readonly message: Message; readonly to?: readonly string[] }
   | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly proposal: SignedProposal }
-  | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
+  /** The decision has been added to the history's rows. */
+  | { readonly kind: 'decided'; readonly certificate: Certificate }
+  /** We have caught up from a snapshot. Send all peers a `head`, so that they can follow. */
+  | { readonly kind: 'announceHead' }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
   /**
    * Sign the ballot, and feed it back in as a `vote` message in the phase `offer`. After a restart,
@@ -61,6 +70,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly wakeAtMs = undefined
   /** Holds the open proposals, the current members (its `epoch`) and the rules. */
   readonly ledger: Ledger
+  readonly history: History
+  /** What members are uploading, after they have made many decisions without the edge. */
+  readonly snapshots: Snapshots
   #effects: LogEffect[] = []
   /** Set once we have chosen the proposal to offer for the current decision. */
   #offerRecord: OfferRecord | undefined
@@ -78,14 +90,36 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
    */
   readonly #failedProposals: Set<string>
 
-  constructor(ledger: Ledger, stored: OfferRecord | undefined) {
+  constructor(ledger: Ledger, stored: OfferRecord | undefined, rows?: DecisionRows) {
     this.ledger = ledger
+    this.history = new History(ledger, rows)
+    this.snapshots = new Snapshots(ledger, this.history, EDGE_SNAPSHOT_BYTES_MAX)
     this.#failedProposals = new Set(stored?.failed.filter((id) => ledger.open.has(id)))
     this.#offerRecord = stored?.ballot.number === ledger.nextNumber ? stored : undefined
   }
 
+  /**
+   * Returns one page of the decisions that a peer lacks, and if they all fit, the vote that is in
+   * progress. The host adds a `head`, and a peer that has not got that far asks again.
+   */
+  answerSync(peer: string, request: SyncRequest): readonly Message[] {
+    const page = this.history.answer(request)
+    const last = page.at(-1)
+    const nextNumber = last === undefined ? request.number : last.number + 1
+    const isUpToDate = last?.kind === 'snapshot' ? last.isLast : nextNumber === this.ledger.nextNumber
+
+    // A peer follows each page that it uploads with a `sync`, so we ask for the next page here.
+    const ownRequest = this.snapshots.nextRequest(peer)
+
+    return [
+      ...page,
+      ...(isUpToDate ? this.#messagesInProgress : []),
+      ...(ownRequest.continuesSnapshot ? [ownRequest] : []),
+    ]
+  }
+
   /** The messages that a peer needs in order to vote on the current decision. */
-  get messagesInProgress(): readonly Message[] {
+  get #messagesInProgress(): readonly Message[] {
     const proposals = [...this.ledger.open.values()].map(
       (proposal) => ({ kind: 'proposal', proposal }) as const,
     )
@@ -102,6 +136,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #handle(from: string, message: Message): void {
     if (message.kind === 'proposal') {
       return this.#addProposal(message.proposal)
+    }
+
+    if (message.kind === 'snapshot') {
+      return this.#receiveSnapshot(from, message)
     }
 
     const isCurrent = 'number' in message && message.number === this.ledger.nextNumber
@@ -156,7 +194,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
 
     const number = this.ledger.nextNumber
-    const ballot = { phase: 'offer', number, round: EDGE_ROUND, proposal: proposal.id } as const
+    const ballot = { phase: 'offer', number, round: EDGE_ROUND, state: NO_STATE, proposal: proposal.id } as const
     this.#offerRecord = { ballot, failed: [...this.#failedProposals] }
     this.#tally = new Tally()
     this.#effects.push(
@@ -198,28 +236,44 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     this.#sendToValidators(certificate)
   }
 
-  /** The other peers need only decisions. One that starts to vote requests `messagesInProgress`. */
+  /** The other peers need only decisions. One that starts to vote sends a `sync`. */
   #sendToValidators(message: Message): void {
     this.#effects.push({ kind: 'broadcast', message, to: this.ledger.epoch.validators })
   }
 
   #decide(certificate: Certificate): void {
-    // If the validators have decided another proposal in a later round, our offer has failed.
+    this.#applyDecisions([certificate])
+    this.#effects.push({ kind: 'broadcast', message: certificate })
+  }
+
+  #receiveSnapshot(from: string, page: SnapshotPage): void {
+    const outcome = this.snapshots.receive(from, page)
+    if (outcome.kind === 'complete') {
+      this.#applyDecisions(outcome.decisions)
+      this.#effects.push({ kind: 'announceHead' })
+    }
+  }
+
+  #applyDecisions(decisions: readonly Certificate[]): void {
+    // If our offer is still open after this, the validators have decided another proposal in a
+    // later round, so it has failed.
     const offeredId = this.#offerRecord?.ballot.proposal
-    if (offeredId !== undefined && offeredId !== certificate.proposal.id) {
+    if (offeredId !== undefined) {
       this.#failedProposals.add(offeredId)
     }
 
-    // A decision, such as a ban, can make other open proposals illegal.
-    const invalidated = this.ledger.append(certificate.proposal)
-    this.#effects.push({ kind: 'storeDecision', certificate })
+    for (const certificate of decisions) {
+      this.history.append(certificate)
+      this.#effects.push({ kind: 'decided', certificate })
+      this.#deleteProposal(certificate.proposal)
+    }
 
-    for (const proposal of [certificate.proposal, ...invalidated]) {
+    // A decision, such as a ban, can make other open proposals illegal.
+    for (const proposal of this.ledger.closeForbidden()) {
       this.#deleteProposal(proposal)
     }
 
-    this.#effects.push({ kind: 'broadcast', message: certificate })
-
+    this.snapshots.cancelOvertaken()
     this.#offerRecord = undefined
     this.#signedOffer = undefined
     this.#lock = undefined

@@ -1,41 +1,42 @@
 // Exchanges missed decisions of an agreement, on behalf of the member machine (machine.ts).
 // Decisions are numbered, and a `sync` message requests those from one number on. We normally ask
 // the edge. We ask peers if the edge has not delivered, and upload what the edge itself has missed.
+// If those decisions have been pruned, the answer is a snapshot (../history.ts).
 //
 // A member that is behind is usually just slow, and already has those decisions in its queue. If
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
 // only announce their decision number in a `head` message, and the member asks one at a time.
 
 import { KeyedRateLimiter } from '../../../core/base/token-bucket.ts'
+import type { History } from '../history.ts'
 import type { Ledger } from '../ledger.ts'
-import { MEMBERS_MAX } from '../limits.ts'
-import { type Certificate, EDGE, type Message } from '../types.ts'
+import { MEMBERS_MAX, PEER_SNAPSHOT_BYTES_MAX } from '../limits.ts'
+import { type PageOutcome, Snapshots } from '../snapshots.ts'
+import { EDGE, type Message, type SnapshotPage, type SyncRequest } from '../types.ts'
 import { PeersAhead } from './peers-ahead.ts'
 import type { Send } from './types.ts'
 
 /** How many `sync` requests of one peer we answer. */
 const SYNC_REPLY_RATE = { perSecond: 1, burst: 1 }
-/** Number of decisions that we send at a time. */
-const DECISIONS_PER_BATCH = 4
 
 type NumberedMessage = Extract<Message, { kind: 'vote' | 'status' | 'sync' | 'head' }>
 
 export class CatchUp {
+  readonly snapshots: Snapshots
   readonly #ledger: Ledger
-  readonly #decisions: readonly Certificate[]
+  readonly #history: History
   readonly #send: Send
   readonly #peersAhead = new PeersAhead()
   /** One rate limit for each member, and one for everybody else. */
   readonly #answerLimiter = new KeyedRateLimiter(MEMBERS_MAX + 1)
-  /** The first decision of the last batch that we uploaded to an edge that was behind. */
+  /** Where the last page began that we uploaded to the edge, and that we requested from it. */
   #lastUploadStart = 0
-  /** The number of the last decision that we got in a checkpoint (see `followCheckpoint`). */
-  #checkpointEnd = 0
+  #lastDownloadStart = 0
 
-  /** `decisions` is the machine's own list, which grows with each decision. */
-  constructor(ledger: Ledger, decisions: readonly Certificate[], send: Send) {
+  constructor(ledger: Ledger, history: History, send: Send) {
+    this.snapshots = new Snapshots(ledger, history, PEER_SNAPSHOT_BYTES_MAX)
     this.#ledger = ledger
-    this.#decisions = decisions
+    this.#history = history
     this.#send = send
   }
 
@@ -46,39 +47,42 @@ export class CatchUp {
   // ---- with the edge ----------------------------------------------------------------------------
 
   syncWithEdge(): void {
-    const { nextNumber, acceptsCheckpoint } = this.#ledger
-    this.#send(EDGE, { kind: 'sync', number: nextNumber, acceptsCheckpoint })
+    this.requestFrom(EDGE)
   }
 
-  /**
-   * Called for each decision from the edge. In an agreement of a whole network, a new peer does not
-   * get the full history. It gets a *checkpoint*: the newest decision for each key, and finally the
-   * member list. Until that list arrives, we let the ledger skip the numbers that are left out.
-   */
-  followCheckpoint(number: number): void {
-    if (this.#ledger.acceptsCheckpoint && number >= this.#ledger.nextNumber) {
-      this.#ledger.skipTo(number)
-      this.#checkpointEnd = number
+  /** Requests the next page from an edge that is working on a later decision than we are. */
+  downloadFromEdge(edgeNumber: number): void {
+    // An edge that has been restored from a backup may be unable to finish its snapshot.
+    if (edgeNumber <= this.snapshots.nextRequest(EDGE).number) {
+      this.snapshots.cancel(EDGE)
+    }
+
+    // If the last page got us no further, it was a duplicate or a forgery, so we do not ask again.
+    const request = this.snapshots.nextRequest(EDGE)
+    if (request.number > this.#lastDownloadStart) {
+      this.#lastDownloadStart = request.number
+      this.#send(EDGE, request)
     }
   }
 
-  /** Uploads decisions that were made without the edge, from the number `first` on. */
-  uploadToEdge(first: number): void {
-    // If the edge did not accept our last batch, we do not send that batch again.
-    if (first <= this.#lastUploadStart) {
+  /** Uploads a page of the decisions that were made without the edge. */
+  uploadToEdge(request: SyncRequest): void {
+    // If the edge did not accept our last page, we do not send that page again.
+    if (request.number <= this.#lastUploadStart) {
       return
     }
 
-    this.#lastUploadStart = first
-    this.#sendDecisions(EDGE, first)
+    this.#lastUploadStart = request.number
+    this.#sendPage(EDGE, request)
 
-    // The edge answers with its new decision number, which triggers the next batch if it lacks any.
+    // The edge answers with how far it has got, which triggers the next page if it lacks any.
     this.syncWithEdge()
   }
 
-  /** Called when the socket to the edge opens or closes, because an upload may have been lost. */
-  forgetUploads(): void {
+  /** Called when the socket to the edge opens or closes, because a page may have been lost. */
+  forgetEdgePages(): void {
     this.#lastUploadStart = 0
+    this.#lastDownloadStart = 0
   }
 
   // ---- with peers -------------------------------------------------------------------------------
@@ -87,7 +91,9 @@ export class CatchUp {
    * Handles a message about an earlier or later decision than our current one, which shows that
    * either we or the sender have fallen behind.
    */
-  receiveForOtherDecision(peer: string, { kind, number }: NumberedMessage, nowMs: number): void {
+  receiveForOtherDecision(peer: string, message: NumberedMessage, nowMs: number): void {
+    const { kind, number } = message
+
     // Late votes are normal. The machine compares itself with the edge separately.
     if (peer === EDGE || kind === 'vote') {
       return
@@ -99,7 +105,7 @@ export class CatchUp {
       // The peer reports on a vote that is already over.
       this.#announceOurNumber(peer)
     } else if (kind === 'sync') {
-      this.#answerSync(peer, number, nowMs)
+      this.#answerSync(peer, message, nowMs)
     }
   }
 
@@ -115,12 +121,28 @@ export class CatchUp {
 
   /** Requests any decisions that the peer has and we lack. */
   requestFrom(peer: string): void {
-    this.#send(peer, { kind: 'sync', number: this.#ledger.nextNumber, acceptsCheckpoint: false })
+    this.#send(peer, this.snapshots.nextRequest(peer))
+  }
+
+  /** Collects a page of a snapshot, from the edge or a validator. */
+  receivePage(from: string, page: SnapshotPage): PageOutcome {
+    if (from !== EDGE && !this.#ledger.epoch.isValidator(from)) {
+      return { kind: 'ignored' }
+    }
+
+    // The edge follows its page with a `head`, which makes us ask again. A peer does not.
+    const outcome = this.snapshots.receive(from, page)
+    if (outcome.kind === 'incomplete' && from !== EDGE) {
+      this.#peersAhead.add(from, this.snapshots.nextRequest(from).number + 1)
+    }
+
+    return outcome
   }
 
   /** Called after each decision, with which we may have caught up with some peers. */
   forgetPeersNotAhead(): void {
     this.#peersAhead.forgetUpTo(this.#ledger.nextNumber)
+    this.snapshots.cancelOvertaken()
   }
 
   #notePeerAhead(peer: string, number: number): void {
@@ -136,33 +158,17 @@ export class CatchUp {
     this.#send(peer, { kind: 'head', number: this.#ledger.nextNumber, isFull: false })
   }
 
-  #answerSync(peer: string, first: number, nowMs: number): void {
+  #answerSync(peer: string, request: SyncRequest, nowMs: number): void {
     // Every member needs the decisions, whether or not it votes, and has its own rate limit. All
     // other peers share one, because anyone can create such identities cheaply.
     const requester = this.#ledger.epoch.isMember(peer) ? peer : 'non-members'
     if (this.#answerLimiter.take(requester, SYNC_REPLY_RATE, 1, nowMs).ok) {
-      this.#sendDecisions(peer, first)
+      this.#sendPage(peer, request)
     }
   }
 
-  /** Sends a batch of decisions from the number `first` on. */
-  #sendDecisions(to: string, first: number): void {
-    // A checkpoint leaves out decisions, so our history is complete only after its end.
-    const hasAllRequested = first > this.#checkpointEnd
-    if (!hasAllRequested) {
-      return
-    }
-
-    const missedCount = this.#ledger.nextNumber - first
-    if (missedCount <= 0) {
-      return
-    }
-
-    // After a checkpoint, a decision's number is not its index in our list. But the missed
-    // decisions are the newest ones, so they are at the end.
-    const missed = this.#decisions.slice(-missedCount)
-
-    for (const message of missed.slice(0, DECISIONS_PER_BATCH)) {
+  #sendPage(to: string, request: SyncRequest): void {
+    for (const message of this.#history.answer(request)) {
       this.#send(to, message)
     }
   }

@@ -13,15 +13,19 @@
 
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { NEVER } from '../../../core/base/units.ts'
+import type { Epoch } from '../epoch.ts'
+import { History } from '../history.ts'
 import { withdrawalKey } from '../keys.ts'
 import type { Ledger, Objection } from '../ledger.ts'
-import { LEADER_TIMEOUT_MS } from '../limits.ts'
+import { LEADER_TIMEOUT_MS, RECENT_DECISIONS } from '../limits.ts'
 import {
   type Certificate,
   EDGE,
   EDGE_ROUND,
   type Message,
   type SignedProposal,
+  type SnapshotPage,
+  STORAGE,
   VALIDATORS,
 } from '../types.ts'
 import { type AnswerCounts, Answers } from './answers.ts'
@@ -51,11 +55,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   readonly random: Random
   /** The ids of the open proposals that our application has approved. */
   readonly approved = new Set<string>()
-  /**
-   * All decisions, ordered by number. A new peer may start from a *checkpoint*, which has only the
-   * newest decision for each key, so the early numbers can have gaps.
-   */
-  readonly decisions: Certificate[] = []
+  readonly history: History
+  /** The decisions that changed the members, in order. Every proof needs those before it. */
+  readonly memberChanges: Certificate[] = []
   readonly #effects: MemberEffect[] = []
   /** Undefined while another tab of this peer is responsible for voting. */
   #votingTab: VotingTab | undefined
@@ -76,11 +78,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     this.self = self
     this.ledger = ledger
     this.random = random
+    this.history = new History(ledger)
     this.#answers = new Answers(ledger)
 
     const send: Send = (to, message) => this.#send(to, message)
     this.#edgeWatch = new EdgeWatch(this, send)
-    this.#catchUp = new CatchUp(ledger, this.decisions, send)
+    this.#catchUp = new CatchUp(ledger, this.history, send)
   }
 
   get wakeAtMs(): number | undefined {
@@ -107,6 +110,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     return phase === 'prepare' && this.#voting?.hasLockSince(round) === true
   }
 
+  /** Returns the members against whom the host must verify a page of a snapshot, if we want it. */
+  findPageEpoch(from: string, number: number): Epoch | undefined {
+    return this.#catchUp.snapshots.findEpoch(from, number)
+  }
+
   emit(effect: MemberEffect): void {
     this.#effects.push(effect)
   }
@@ -124,6 +132,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       case 'message':
         return this.#receiveMessage(input.from, input.message, nowMs)
 
+      case 'forgedSnapshot':
+        this.#catchUp.snapshots.cancel(input.from)
+        return this.#refuseState(input.from, nowMs)
+
+      case 'restore':
+        return this.#restore(input.decisions, nowMs)
+
       case 'propose':
         return this.#propose(input.proposal, nowMs)
 
@@ -138,9 +153,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
       case 'edgeChanged':
         this.#isEdgeConnected = input.isConnected
-
-        // Any decisions that we were uploading to the edge may have been lost with the socket.
-        this.#catchUp.forgetUploads()
+        this.#catchUp.forgetEdgePages()
 
         if (input.isConnected) {
           this.#catchUp.syncWithEdge()
@@ -286,6 +299,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       return this.#receiveCertificate(from, message, nowMs)
     }
 
+    if (message.kind === 'snapshot') {
+      return this.#receiveSnapshot(from, message, nowMs)
+    }
+
+    if (message.kind === 'sync' && from === EDGE) {
+      return this.#catchUp.uploadToEdge(message)
+    }
+
     if (message.kind === 'head' && from === EDGE) {
       return this.#compareWithEdge(message.number, nowMs)
     }
@@ -307,11 +328,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     const isOfferByEdge = phase === 'offer' && votes[0]?.signer === this.ledger.edgeId
     if (isOfferByEdge) {
       this.#edgeWatch.compareOffer(from, certificate)
-    }
-
-    // If we are starting from a checkpoint, this skips the gap before the decision.
-    if (phase === 'commit' && from === EDGE) {
-      this.#catchUp.followCheckpoint(number)
     }
 
     if (number !== this.ledger.nextNumber) {
@@ -372,25 +388,74 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
   }
 
-  /** Applies the certificate that makes the current decision final, and moves on to the next. */
+  /** Handles the certificate that makes the current decision final. */
   #decide(from: string, certificate: Certificate, nowMs: number): void {
-    const { ledger } = this
-    this.#edgeWatch.finishDecision(certificate)
-
-    // The decision may break the rules for other open proposals, such as those for the same key.
-    const invalidated = ledger.append(certificate.proposal)
-    this.decisions.push(certificate)
-    this.#catchUp.forgetPeersNotAhead()
-
-    this.emit({ kind: 'decided', certificate })
-    this.approved.delete(certificate.proposal.id)
-
-    for (const proposal of invalidated) {
-      const objection = ledger.findObjection(proposal) as Objection
-      this.approved.delete(proposal.id)
-      this.emit({ kind: 'proposalLost', proposal, objection })
+    if (certificate.state !== this.history.digestAfter(certificate.proposal)) {
+      return this.#refuseState(from, nowMs)
     }
 
+    this.#applyDecisions(from, [certificate], nowMs)
+  }
+
+  #receiveSnapshot(from: string, page: SnapshotPage, nowMs: number): void {
+    const outcome = this.#catchUp.receivePage(from, page)
+    if (outcome.kind === 'refused') {
+      return this.#refuseState(from, nowMs)
+    }
+
+    if (outcome.kind !== 'complete') {
+      return
+    }
+
+    // Skipping hides decisions from the application. A validator must not force that on us while
+    // we are so close behind that the edge can supply them all.
+    const { number } = outcome.decisions.at(-1) as Certificate
+    const isCloseBehind = number - this.ledger.lastNumber <= RECENT_DECISIONS
+    if (from !== EDGE && isCloseBehind && this.#isEdgeConnected) {
+      return this.#catchUp.syncWithEdge()
+    }
+
+    this.#applyDecisions(from, outcome.decisions, nowMs)
+  }
+
+  /** We verified these decisions before we stored them, but storage can lose some. */
+  #restore(decisions: readonly Certificate[], nowMs: number): void {
+    if (this.history.checkState(decisions) === undefined) {
+      return this.#refuseState(STORAGE, nowMs)
+    }
+
+    this.#applyDecisions(STORAGE, decisions, nowMs)
+  }
+
+  /** Reports the sender, and turns to other members for the state. */
+  #refuseState(from: string, nowMs: number): void {
+    this.emit({ kind: 'stateRefused', from })
+    this.#edgeWatch.planGossip(nowMs)
+  }
+
+  /**
+   * Applies the next decision, or all that bring us up to date, and moves on to the one after them.
+   */
+  #applyDecisions(from: string, decisions: readonly Certificate[], nowMs: number): void {
+    const { ledger } = this
+    const numberBefore = ledger.lastNumber
+    this.#edgeWatch.finishDecision(decisions[0] as Certificate)
+
+    const pruned = decisions.flatMap((certificate) => this.history.append(certificate))
+    this.emit({ kind: 'saveDecisions', added: from === STORAGE ? [] : decisions, pruned })
+    this.#catchUp.forgetPeersNotAhead()
+
+    for (const certificate of decisions) {
+      if (certificate.proposal.key === 'members') {
+        this.memberChanges.push(certificate)
+      }
+
+      this.emit({ kind: 'decided', certificate })
+      this.approved.delete(certificate.proposal.id)
+    }
+
+    const hasSkipped = ledger.lastNumber - numberBefore > decisions.length
+    this.#closeForbiddenProposals(hasSkipped)
     this.#beginDecision(nowMs)
 
     // If a peer sent the decision, the edge may not have it yet. Otherwise the edge has just reset
@@ -402,6 +467,23 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
 
     this.#edgeWatch.planGossip(nowMs)
+  }
+
+  /** A decision may break the rules for other open proposals, such as those for the same key. */
+  #closeForbiddenProposals(hasSkipped: boolean): void {
+    const { ledger } = this
+
+    for (const proposal of ledger.closeForbidden()) {
+      this.approved.delete(proposal.id)
+
+      // A proposal that has won and then been replaced looks just like one that has lost.
+      if (hasSkipped && ledger.isDecidedAfter(proposal.key, proposal.seen)) {
+        this.emit({ kind: 'outcomePruned', proposal })
+      } else {
+        const objection = ledger.findObjection(proposal) as Objection
+        this.emit({ kind: 'proposalLost', proposal, objection })
+      }
+    }
   }
 
   /** Resets the state that belongs to one decision, and starts voting on the next if we may. */
@@ -519,11 +601,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   /** Handles a `head` message, in which the edge says which decision it is working on. */
   #compareWithEdge(number: number, nowMs: number): void {
     if (number > this.ledger.nextNumber) {
-      return this.#catchUp.syncWithEdge()
+      return this.#catchUp.downloadFromEdge(number)
     }
 
     if (number < this.ledger.nextNumber) {
-      return this.#catchUp.uploadToEdge(number)
+      return this.#catchUp.uploadToEdge({ kind: 'sync', number, continuesSnapshot: false })
     }
 
     // The edge is on the same decision as we are. It may have restarted or missed messages, so we

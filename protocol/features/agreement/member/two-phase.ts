@@ -23,6 +23,7 @@ import {
   EDGE_ROUND,
   EVERYONE,
   type Message,
+  NO_STATE,
   type Phase,
   type SignedProposal,
   type Status,
@@ -151,7 +152,7 @@ export class TwoPhase {
 
     this.#preparedId = id
     this.#save()
-    this.#sign('prepare', id)
+    this.#sign('prepare', this.#offer.proposal)
   }
 
   /** Does nothing unless there is something to decide. */
@@ -167,12 +168,14 @@ export class TwoPhase {
       return
     }
 
-    if (this.#preparedId !== undefined) {
-      this.#sign('prepare', this.#preparedId)
+    // After a reload we know only the proposal's id, until the edge has repeated its offer.
+    const offered = this.#offer?.proposal
+    if (offered !== undefined && offered.id === this.#preparedId) {
+      this.#sign('prepare', offered)
     }
 
     if (this.#lock !== undefined) {
-      this.#sign('commit', this.#lock.proposal.id)
+      this.#sign('commit', this.#lock.proposal)
     }
   }
 
@@ -209,7 +212,7 @@ export class TwoPhase {
 
     this.#enterRound(lock.round, nowMs)
     this.#save()
-    this.#sign('commit', lock.proposal.id)
+    this.#sign('commit', lock.proposal)
   }
 
   /**
@@ -290,7 +293,7 @@ export class TwoPhase {
     }
 
     // Our signature comes back to `#countVote`, which broadcasts it as the offer.
-    this.#sign('offer', proposal.id)
+    this.#sign('offer', proposal)
   }
 
   /** Counts a vote for our own offer, and announces the certificate once there are enough. */
@@ -337,8 +340,11 @@ export class TwoPhase {
   }
 
   /** Signs one step of the current round, and sends it to the leader, even if that is us. */
-  #sign(phase: Phase, proposalId: string): void {
-    const ballot = { phase, number: this.#decisionNumber, round: this.#round, proposal: proposalId }
+  #sign(phase: Phase, proposal: SignedProposal): void {
+    const state = phase === 'offer' ? NO_STATE : this.#context.history.digestAfter(proposal)
+    const step = { phase, number: this.#decisionNumber, round: this.#round }
+    const ballot = { ...step, state, proposal: proposal.id }
+
     this.#context.emit({ kind: 'vote', to: this.#leaderAddress(this.#round), ballot })
   }
 

@@ -8,6 +8,7 @@
 // steps.
 
 import type { Random } from '../../../core/base/machine-interface.ts'
+import type { History } from '../history.ts'
 import type { Ledger, Objection } from '../ledger.ts'
 import type { Ballot, Certificate, Message, SignedProposal } from '../types.ts'
 
@@ -31,6 +32,10 @@ export interface VotingRecord {
 export type MemberInput =
   /** A verified message. `from` is a peer id or `EDGE`. */
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
+  /** A page of a snapshot had an invalid signature. */
+  | { readonly kind: 'forgedSnapshot'; readonly from: string }
+  /** The later decisions that this device has stored, in order. Pruned ones are missing. */
+  | { readonly kind: 'restore'; readonly decisions: readonly Certificate[] }
   | { readonly kind: 'propose'; readonly proposal: SignedProposal }
   /** The application's answer to `requestApproval`. */
   | { readonly kind: 'approved' | 'refused'; readonly proposalId: string }
@@ -61,9 +66,15 @@ export type MemberEffect =
    */
   | { readonly kind: 'withdraw'; readonly proposal: SignedProposal }
   /**
-   * A decision is final. The host must store its certificate, because a member that has voted on
-   * the next decision can no longer vote on this one.
+   * Store and delete these decisions in one write, and wait for it to finish. A member that has
+   * voted on the next decision can no longer vote on these.
    */
+  | {
+      readonly kind: 'saveDecisions'
+      readonly added: readonly Certificate[]
+      readonly pruned: readonly number[]
+    }
+  /** A decision is final. Of those that we have skipped, only the ones in force are reported. */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   /** The proposal can no longer be decided, because of the rule in `objection`. */
   | {
@@ -71,6 +82,10 @@ export type MemberEffect =
       readonly proposal: SignedProposal
       readonly objection: Objection
     }
+  /** The proposal is closed, but may have won in one of the decisions that we have skipped. */
+  | { readonly kind: 'outcomePruned'; readonly proposal: SignedProposal }
+  /** The decisions from this sender do not lead to the state that a quorum has signed. */
+  | { readonly kind: 'stateRefused'; readonly from: string }
   /** The edge signed two different offers for the same number and round. */
   | { readonly kind: 'conflictingOffers'; readonly offers: readonly [Certificate, Certificate] }
 
@@ -83,6 +98,7 @@ export interface MemberContext {
   readonly self: string
   /** The agreement's current members, open proposals and rules. */
   readonly ledger: Ledger
+  readonly history: History
   /** The open proposals that the application approved. */
   readonly approved: ReadonlySet<string>
   readonly random: Random

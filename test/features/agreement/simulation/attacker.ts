@@ -7,6 +7,7 @@ import {
   type Certificate,
   EDGE,
   type Message,
+  NO_STATE,
   type SignedProposal,
   type Status,
   type Vote,
@@ -181,10 +182,11 @@ export class Attacker implements Adversary {
       }
 
       const { round } = message
+      const state = world.random.chance(0.1) && !attack.isOver ? NO_STATE : world.digestAfter(number, message.proposal)
       world.send(
         to.id,
         from,
-        voteOf(to.id, { number, phase, round, proposal: message.proposal.id }),
+        voteOf(to.id, { number, phase, round, state, proposal: message.proposal.id }),
       )
     }
   }
@@ -226,6 +228,7 @@ export class Attacker implements Adversary {
         phase: 'offer',
         number,
         round,
+        state: NO_STATE,
         proposal: proposals[isSecond ? 1 : 0],
       })
     }
@@ -247,7 +250,7 @@ export class Attacker implements Adversary {
   #certify({ proposals, isOver, tactic }: Attack, honest: readonly Vote[], share: number): void {
     const world = this.#world
     const ballot = honest[0] as Ballot
-    const { phase, number, round } = ballot
+    const { phase, number, round, state } = ballot
     const proposal = proposals.find(({ id }) => id === ballot.proposal)
     const missing = this.#missing
     if (proposal === undefined || honest.length < missing) {
@@ -258,7 +261,7 @@ export class Attacker implements Adversary {
       ...world.hostile.map(({ id }) => voteOf(id, ballot)),
       ...honest.slice(0, missing),
     ]
-    const certificate: Certificate = { kind: 'certificate', phase, number, round, proposal, votes }
+    const certificate: Certificate = { kind: 'certificate', phase, number, round, state, proposal, votes }
     const from = world.hostile[0]?.id ?? EDGE
 
     if (isOver) {
