@@ -52,7 +52,7 @@ export const LANES = {
   ),
 
   simulations: expand(
-    'agreement --{safety 200,verifiers 1}',
+    'agreement --{safety 200,verifiers 1,months 2000,months-of-clients 20}',
     'agreement --{below-third-of-64,third-of-64,fifth-disagrees} 3',
     'agreement --speed-{4,16,64} 20',
     'compute --losses 50',

@@ -25,7 +25,7 @@ const TOOLING = [
 
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const LONGER = [
-  'agreement/proofs',
+  'agreement/{proofs,pruning.sim}',
   'attachments/transfers.sim',
   'blacklist/sleeping-rooms.sim',
   'compute/averaging.sim',

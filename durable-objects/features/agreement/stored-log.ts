@@ -24,6 +24,7 @@ import {
 } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { encodeBatch } from '../../../protocol/features/agreement/edge-frames.ts'
 import { foundingEdgeId } from '../../../protocol/features/agreement/epoch.ts'
+import { HISTORY_LIMITS, History } from '../../../protocol/features/agreement/history.ts'
 import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { type LogEffect, LogMachine } from '../../../protocol/features/agreement/log/machine.ts'
 import type {
@@ -197,7 +198,8 @@ export class StoredLog {
     }
 
     const lastOffer = this.#store.loadOffer()
-    this.#machine = new LogMachine(ledger, lastOffer, this.#store.decisions)
+    const history = new History(ledger, HISTORY_LIMITS, this.#store.decisions)
+    this.#machine = new LogMachine(history, lastOffer)
 
     // Votes are not stored, so we have lost them if the object has hibernated with its sockets
     // open. The members send them again when we announce which decision we are working on.

@@ -58,14 +58,19 @@ export function certificateBytes({ proposal, votes }: Certificate): number {
   return proposal.bytes.length + votes.length * KEY_AND_SIGNATURE_BYTES
 }
 
+export const HISTORY_LIMITS = { recentDecisions: RECENT_DECISIONS, pageBytes: PAGE_BYTES }
+export type HistoryLimits = Readonly<typeof HISTORY_LIMITS>
+
 export class History {
-  readonly #ledger: Ledger
+  readonly limits: HistoryLimits
+  readonly ledger: Ledger
   readonly #rows: DecisionRows
   /** Built when it is first needed. The edge needs it only to check a snapshot. */
   #tree: StateTree | undefined
 
-  constructor(ledger: Ledger, rows: DecisionRows = new RowsInMemory()) {
-    this.#ledger = ledger
+  constructor(ledger: Ledger, limits = HISTORY_LIMITS, rows: DecisionRows = new RowsInMemory()) {
+    this.limits = limits
+    this.ledger = ledger
     this.#rows = rows
   }
 
@@ -83,7 +88,7 @@ export class History {
     const rows = this.#rows
     const { summary } = rows
 
-    const replacedNumber = this.#ledger.append(proposal, number)
+    const replacedNumber = this.ledger.append(proposal, number)
     const replaced = [...summary.replaced]
     rows.add(certificate)
     this.#tree = this.#tree?.with(number, proposal.id)
@@ -106,14 +111,14 @@ export class History {
   }
 
   #isRecent(number: number): boolean {
-    return number > this.#ledger.lastNumber - RECENT_DECISIONS
+    return number > this.ledger.lastNumber - this.limits.recentDecisions
   }
 
   // ---- digests ----------------------------------------------------------------------------------
 
   /** Returns the digest that the state would have if this proposal were the next decision. */
   digestAfter(proposal: SignedProposal): string {
-    return this.#preview([{ number: this.#ledger.nextNumber, proposal }]).digest
+    return this.#preview([{ number: this.ledger.nextNumber, proposal }]).digest
   }
 
   /**
@@ -128,7 +133,7 @@ export class History {
   }
 
   #preview(decisions: readonly Pick<Certificate, 'number' | 'proposal'>[]) {
-    const ledger = this.#ledger.fork()
+    const ledger = this.ledger.fork()
     const replaced = new Set<number>()
     let tree = this.#loadTree()
 
@@ -165,18 +170,18 @@ export class History {
    */
   answer({ number, continuesSnapshot }: SyncRequest): readonly (Certificate | SnapshotPage)[] {
     const first = Math.max(1, number)
-    if (first >= this.#ledger.nextNumber) {
+    if (first >= this.ledger.nextNumber) {
       return []
     }
 
     const hasNext = this.#isRecent(first) && this.#rows.get(first) !== undefined
     if (hasNext && !continuesSnapshot) {
-      return takePage(this.#listConsecutive(first))
+      return takePage(this.#listConsecutive(first), this.limits)
     }
 
     // The newest decision has not been replaced, so it ends every snapshot.
-    const decisions = takePage(this.#listState(first))
-    const isLast = decisions.at(-1)?.number === this.#ledger.lastNumber
+    const decisions = takePage(this.#listState(first), this.limits)
+    const isLast = decisions.at(-1)?.number === this.ledger.lastNumber
     return [{ kind: 'snapshot', number: first, isLast, decisions }]
   }
 
@@ -197,7 +202,7 @@ export class History {
   }
 }
 
-function takePage(decisions: Iterable<Certificate>): Certificate[] {
+function takePage(decisions: Iterable<Certificate>, { pageBytes }: HistoryLimits): Certificate[] {
   const page: Certificate[] = []
   let bytes = 0
 
@@ -205,7 +210,7 @@ function takePage(decisions: Iterable<Certificate>): Certificate[] {
     page.push(certificate)
     bytes += certificateBytes(certificate)
 
-    if (bytes >= PAGE_BYTES) {
+    if (bytes >= pageBytes) {
       break
     }
   }

@@ -36,8 +36,8 @@ export class Snapshots {
   readonly #downloads = new Map<string, Download>()
 
   /** `bytesMax` limits all unfinished downloads together. */
-  constructor(ledger: Ledger, history: History, bytesMax: number) {
-    this.#ledger = ledger
+  constructor(history: History, bytesMax: number) {
+    this.#ledger = history.ledger
     this.#history = history
     this.#bytesMax = bytesMax
   }

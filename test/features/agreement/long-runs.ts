@@ -2,6 +2,7 @@
 
 import { Random } from '../../sim/random.ts'
 import type { LongRun, LongRuns } from '../../support/long-run.ts'
+import * as months from './months.ts'
 import { attacked, type Counts, type Setup, undisturbed } from './simulation/scenarios.ts'
 
 /**
@@ -52,8 +53,11 @@ const safety: LongRun = {
     }
 
     const counts = Object.entries(sums).map(([name, sum]) => [name, JSON.stringify(sum)])
-    const doubles = total('forks')
-    const faults = doubles === 0 ? [] : [`${doubles} decisions have two conflicting certificates`]
+    const [doubles, wrong] = [total('forks'), total('wrongStates')]
+    const faults = [
+      ...(doubles === 0 ? [] : [`${doubles} decisions have two conflicting certificates`]),
+      ...(wrong === 0 ? [] : [`a state or an outcome was wrong ${wrong} times`]),
+    ]
 
     return { faults, counts: Object.fromEntries(counts) }
   },
@@ -146,6 +150,8 @@ const verifiers: LongRun = {
 export const runs: LongRuns = {
   safety,
   verifiers,
+  months: months.machines,
+  'months-of-clients': months.clients,
   /** The size is the number of members. */
   'real-edge': {
     size: 64,

@@ -10,7 +10,7 @@ import {
 } from '../../../client/features/agreement/index.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { getLinks } from '../../../client/host/index.ts'
-import { CHECKPOINT_PAGE_DECISIONS } from '../../../protocol/features/agreement/limits.ts'
+import { RECENT_DECISIONS } from '../../../protocol/features/agreement/limits.ts'
 import { codeOf, openClient } from '../../support/clients/clients.ts'
 import type { Report } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -62,16 +62,19 @@ it('lets the edge choose the members of a network-wide agreement, and lets those
     .toBe(true)
 })
 
-it('sends a new peer a checkpoint with the newest decision for each key, which is enough for the peer to vote and to reload', {
+it('sends a new peer a snapshot with the newest decision for each key, which is enough for the peer to vote and to reload', {
   timeout: 120_000,
 }, async () => {
   const { network, open, ada } = await fourMembers()
-  const keys = Array.from({ length: CHECKPOINT_PAGE_DECISIONS + 2 }, (_, at) => `key ${at}`)
+  const keys = Array.from({ length: 18 }, (_, at) => `key ${at}`)
   for (const key of keys) {
     await ada.propose(key, 'old')
   }
 
-  await ada.propose('key 0', 'newer')
+  for (let count = 0; count < RECENT_DECISIONS; count++) {
+    await ada.propose('key 0', count)
+  }
+
   await open()
   await expect.poll(() => ada.members.length, SLOWLY).toBe(5)
   const last = await ada.propose('key 1', 'newest')
@@ -89,7 +92,7 @@ it('sends a new peer a checkpoint with the newest decision for each key, which i
       expect(await verdictOn(late.get(key)?.proof as Uint8Array, ada.id)).toBe('valid')
     }
 
-    expect(late.get('key 1')?.proof.length).toBeLessThan(last.proof.length)
+    expect(late.get('key 1')?.proof.length).toBe(last.proof.length)
     await expect.poll(() => late.members.length, SLOWLY).toBe(6)
     expect(await verdictOn((await late.propose('key 2', visit)).proof, ada.id)).toBe('valid')
     await expect.poll(() => ada.get('key 2')?.value).toBe(visit)

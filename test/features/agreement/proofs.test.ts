@@ -16,7 +16,7 @@ import {
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
 import { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { VALIDATORS_MAX } from '../../../protocol/features/agreement/limits.ts'
-import type { Message, VoteSignature } from '../../../protocol/features/agreement/types.ts'
+import { type Message, NO_STATE, type VoteSignature } from '../../../protocol/features/agreement/types.ts'
 import { Random } from '../../sim/random.ts'
 import {
   certify,
@@ -43,7 +43,7 @@ const proposal = await realProposal(founding.id, {
   key: 'colour',
   value: 'red',
 })
-const COMMIT = { phase: 'commit', number: 1, round: 0 } as const
+const COMMIT = { phase: 'commit', number: 1, round: 0, state: NO_STATE } as const
 const valid = await certify(epoch, COMMIT, proposal, [ada, bob, cy])
 
 it('keeps the independent verifier within 120 lines of text and free of imports', () => {
@@ -70,15 +70,16 @@ it.each([
   },
 )
 
-it('rejects a proof with a flipped bit in the decision number, the phase, the round or a length field', async () => {
+it('rejects a proof with a flipped bit in the decision number, the phase, the round, the digest or a length field', async () => {
   const proof = encodeProof(founding, [valid])
   const header = 2 + founding.bytes.length
   const bytes = [
     0,
     1,
-    ...Array.from({ length: 11 }, (_, at) => header + at),
-    header + 11 + proposal.bytes.length,
-    header + 12 + proposal.bytes.length,
+    ...Array.from({ length: 10 }, (_, at) => header + at),
+    ...[40, 41, 42].map((at) => header + at),
+    header + 43 + proposal.bytes.length,
+    header + 44 + proposal.bytes.length,
   ]
 
   for (const bit of bytes.flatMap((byte) =>
@@ -154,24 +155,26 @@ it('round-trips every kind of message, and never throws for truncated or modifie
     { kind: 'vote', ...COMMIT, proposal: proposal.id, ...(valid.votes[0] as VoteSignature) },
     offer,
     { kind: 'status', number: 1, round: 2, approved: [proposal.id] },
-    { kind: 'sync', number: 3, acceptsCheckpoint: false },
-    { kind: 'sync', number: 3, acceptsCheckpoint: true },
+    { kind: 'sync', number: 3, continuesSnapshot: false },
+    { kind: 'sync', number: 3, continuesSnapshot: true },
     { kind: 'head', number: 3, isFull: true },
     { kind: 'answer', proposalId: proposal.id, isApproved: false },
+    { kind: 'snapshot', number: 1, isLast: true, decisions: [valid] },
   ]
 
   const [ledger, random] = [new Ledger(founding), new Random(1)]
+  const check = (bytes: Uint8Array) =>
+    checkMessage(suite, ledger, bytes, (number) => (number === 1 ? epoch : undefined))
+
   for (const message of messages) {
     const bytes = encodeMessage(message)
     expect(isSync(bytes)).toBe(message.kind === 'sync')
-    const decoded = await checkMessage(suite, ledger, bytes)
+    const decoded = await check(bytes)
     expect(Buffer.from(encodeMessage(decoded as Message)).equals(bytes)).toBe(true)
 
     for (let tries = 0; tries < 20; tries++) {
-      await checkMessage(suite, ledger, bytes.subarray(0, random.below(bytes.length)))
-      const changed = await checkMessage(
-        suite,
-        ledger,
+      await check(bytes.subarray(0, random.below(bytes.length)))
+      const changed = await check(
         withChangedBit(bytes, 8 + random.below(bytes.length * 8 - 8)),
       )
 
@@ -180,6 +183,24 @@ it('round-trips every kind of message, and never throws for truncated or modifie
       }
     }
   }
+})
+
+it('verifies each decision of a snapshot against the members of its time', async () => {
+  const list = await realProposal(founding.id, { ...proposal, proposer: 'ada', key: 'members', value: ['eve'] })
+  const change = await certify(epoch, { ...COMMIT, number: 5 }, list, [ada, bob, cy])
+  const later = { ...COMMIT, number: 9 }
+  const byNewMembers = await certify(new Epoch(list), later, proposal, [eve])
+  const byOldMembers = await certify(epoch, later, proposal, [ada, bob, cy])
+
+  const check = (...decisions: (typeof valid)[]) => {
+    const bytes = encodeMessage({ kind: 'snapshot', number: 1, isLast: true, decisions })
+    return checkMessage(suite, new Ledger(founding), bytes, () => epoch)
+  }
+
+  expect(await check(change, byNewMembers)).toMatchObject({ kind: 'snapshot' })
+  expect(await check(change, byOldMembers)).toBe('forged')
+  expect(await check(byNewMembers)).toBe('forged')
+  expect(await check(change, { ...byNewMembers, state: list.id })).toBe('forged')
 })
 
 it("still requires approval of a proposal in a room, even if the edge claims the proposer's key as its own", async () => {

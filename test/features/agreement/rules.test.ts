@@ -6,6 +6,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { ORIGINAL_DEVICE } from '../../../protocol/features/agreement/epoch.ts'
 import { withdrawalKey } from '../../../protocol/features/agreement/keys.ts'
 import { Ledger } from '../../../protocol/features/agreement/ledger.ts'
+import { WITHDRAWALS_MAX } from '../../../protocol/features/agreement/limits.ts'
 import type { MemberEffect } from '../../../protocol/features/agreement/member/types.ts'
 import {
   type Applicant,
@@ -16,10 +17,12 @@ import {
   type Certificate,
   EDGE,
   type Message,
+  NO_STATE,
   type Phase,
   type SignedProposal,
 } from '../../../protocol/features/agreement/types.ts'
 import { Random } from '../../sim/random.ts'
+import { TINY_LIMITS } from './simulation/pruning.ts'
 import { EDGE_KEY, type Peer, voteOf, World } from './simulation/world.ts'
 
 const [ada, bob, cy, eve] = [1, 2, 3, 4].map((byte) =>
@@ -50,7 +53,8 @@ it('closes the open proposals for a key once a competing proposal is decided', (
     ledger.add(proposal)
   }
 
-  expect(ledger.append(red)).toEqual([blue])
+  ledger.append(red)
+  expect(ledger.closeForbidden()).toEqual([blue])
   expect([...ledger.open.values()]).toEqual([other])
   expect(ledger.findObjection(red)).toBe('conflict')
   expect(ledger.findObjection(proposalOf(bob, 'colour', 'blue', 1))).toBeUndefined()
@@ -136,14 +140,9 @@ function certificateOf(
   proposal: SignedProposal,
   signer = EDGE_KEY,
 ): Certificate {
-  return {
-    kind: 'certificate',
-    phase,
-    number: 1,
-    round,
-    proposal,
-    votes: [voteOf(signer, { phase, number: 1, round, proposal: proposal.id })],
-  }
+  const step = { phase, number: 1, round, state: NO_STATE }
+  const votes = [voteOf(signer, { ...step, proposal: proposal.id })]
+  return { kind: 'certificate', ...step, proposal, votes }
 }
 
 /** Creates a single member that receives only what the test dispatches to it. */
@@ -270,8 +269,29 @@ it('fetches a decision that the edge hides from one of the members that have it'
   world.moveTo(victim, 0)
   world.queue.runs(30_000)
 
-  expect(victim.machine?.decisions).toHaveLength(1)
+  expect(victim.machine?.history.decisions).toHaveLength(1)
   expect(certificates).toHaveLength(1)
+})
+
+it('catches up from the members, page by page, when the edge serves a genuine but outdated state', () => {
+  const world = new World({ members: 4, hostile: 0, limits: TINY_LIMITS }, new Random(1))
+  const [proposer, newcomer] = [world.peers[0], world.peers[4]] as [Peer, Peer]
+  world.moveTo(newcomer, 1)
+
+  for (let seen = 0; seen < 20; seen++) {
+    const proposal = world.proposal(proposer.id, seen, `key ${seen % 6}`, seen)
+    world.dispatch(proposer, { kind: 'propose', proposal })
+    world.queue.runs(10_000)
+  }
+
+  world.adversary = { receive() {}, signed() {}, intercepts: (from) => from !== newcomer.id }
+  world.restoreEdge(10)
+  world.moveTo(newcomer, 0)
+  world.queue.runs(3_000)
+  expect(newcomer.machine?.ledger.lastNumber).toBe(10)
+
+  world.queue.runs(30_000)
+  expect(newcomer.machine?.history.decisions.slice(-6)).toEqual(world.decisions.slice(-6))
 })
 
 it('decides with the validators alone, whatever the other members do', () => {
@@ -296,7 +316,7 @@ it('decides with the validators alone, whatever the other members do', () => {
   expect(world.decisions).toMatchObject([
     { round: 0, proposal: { key: 'key' }, votes: { length: 5 } },
   ])
-  expect(world.peers.filter(({ machine }) => machine?.decisions.length !== 1)).toEqual([])
+  expect(world.peers.filter(({ machine }) => machine?.history.decisions.length !== 1)).toEqual([])
   expect(voters).toEqual(new Set(validators))
 })
 
@@ -339,9 +359,29 @@ it('lets only the proposer withdraw a proposal, which then stays closed even und
   expect(ledger.findObjection(proposalOf(bob, withdrawalKey(target), null))).toBe('restricted')
   const withdrawal = proposalOf(ada, withdrawalKey(target), null)
   expect(ledger.add(withdrawal)).toEqual({ isAdded: true })
-  expect(ledger.append(withdrawal)).toEqual([target])
+  ledger.append(withdrawal)
+  expect(ledger.closeForbidden()).toEqual([target])
   ledger.append(proposalOf(ada, 'members', [ada], 1))
   expect(ledger.findObjection(target)).toBe('withdrawn')
+})
+
+it("forgets a member's oldest withdrawal without reviving it, and expires nobody else's proposals", () => {
+  const ledger = newLedger()
+  const waiting = proposalOf(bob, 'slow', 1)
+  const closed: SignedProposal[] = []
+
+  const replaced = Array.from({ length: WITHDRAWALS_MAX + 2 }, () => {
+    const target = proposalOf(ada, 'key', 1, ledger.lastNumber)
+    const withdrawal = proposalOf(ada, withdrawalKey(target), null, ledger.lastNumber)
+    expect(ledger.findObjection(withdrawal)).toBeUndefined()
+    closed.push(target, withdrawal)
+    return ledger.append(withdrawal)
+  })
+
+  expect(replaced.filter(Boolean)).toEqual([1, 2])
+  expect(closed.filter((each) => ledger.findObjection(each) === undefined)).toEqual([])
+  expect(ledger.findObjection(closed[0] as SignedProposal)).toBe('expired')
+  expect(ledger.findObjection(waiting)).toBeUndefined()
 })
 
 it('counts refusals only from members, and once for each member', () => {
@@ -394,7 +434,8 @@ it('does not let a member veto a pending list of members by moving its vote', ()
     devices: [ORIGINAL_DEVICE, ORIGINAL_DEVICE],
   }
   ledger.add(list)
-  expect(ledger.append(proposalOf(bob, `device/${bob}`, phone))).toEqual([])
+  ledger.append(proposalOf(bob, `device/${bob}`, phone))
+  expect(ledger.closeForbidden()).toEqual([])
   ledger.append(list)
   expect([ada, bob].map((peer) => ledger.votingDevice(peer))).toEqual([ORIGINAL_DEVICE, phone])
 

@@ -24,7 +24,7 @@ it.each([
   'never certifies two values for the same decision among %i members, of whom %i are hostile',
   (members, hostile, decisions) => {
     const counts = attacked({ members, hostile, decisions, seed: 1, ended: expectIdle })
-    expect(counts).toMatchObject({ decided: decisions, forks: 0, undecided: 0 })
+    expect(counts).toMatchObject({ decided: decisions, forks: 0, wrongStates: 0, undecided: 0 })
 
     for (const count of [
       counts.ledByMembers,
@@ -32,6 +32,8 @@ it.each([
       counts.partitions,
       counts.reloads,
       counts.epochs,
+      counts.skips,
+      counts.refusedStates,
     ]) {
       expect(count).toBeGreaterThan(0)
     }

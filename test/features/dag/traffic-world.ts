@@ -45,6 +45,10 @@ interface Task {
 }
 
 function signaturesIn(message: agreement.Message): number {
+  if (message.kind === 'snapshot') {
+    return message.decisions.reduce((sum, each) => sum + signaturesIn(each), 0)
+  }
+
   if (message.kind === 'certificate') {
     return message.votes.length + 1
   }
@@ -117,7 +121,10 @@ class Device {
   }
 
   observeAgreement(effect: MemberEffect): void {
-    if (effect.kind === 'requestApproval') {
+    if (effect.kind === 'requestApproval' && effect.proposal.key !== 'dag') {
+      const kind = effect.proposal.key === 'unpopular' ? 'refused' : 'approved'
+      this.enqueueForAgreement({ kind, proposalId: effect.proposal.id })
+    } else if (effect.kind === 'requestApproval') {
       this.#dispatch({ kind: 'proposed', proposal: effect.proposal })
     } else if (effect.kind === 'decided') {
       this.#dispatch({ kind: 'decided', proposal: effect.certificate.proposal })
@@ -227,6 +234,15 @@ export class TrafficWorld {
     this.agreement.sent = (message) => {
       const approvals = message.kind === 'status' ? message.approved.length : 0
       this.bytes.agreement += 64 + 32 * approvals + SIGNED_BYTES * signaturesIn(message)
+    }
+  }
+
+  /** Forgets what is recorded only for tests, so that a long run can measure the machines. */
+  forgetRecords(): void {
+    this.agreement.decisions.length = 0
+
+    for (const { final } of this.devices) {
+      final.length = 0
     }
   }
 

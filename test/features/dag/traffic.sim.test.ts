@@ -38,9 +38,10 @@ it.each([
   }
 })
 
-it('lets twenty starved voters finish a round, instead of replacing their leader forever', () => {
-  const world = new TrafficWorld({ members: 20, seed: 1, ...STARVED })
-  world.measure(20)
+// With these seeds, the edge's round fails, and competing proposals arrive during the later ones.
+it.each([1, 4, 6])('lets twenty starved voters finish a round of their own within 41 MB, with seed %i', (seed) => {
+  const world = new TrafficWorld({ members: 20, seed, ...STARVED })
+  expect(world.measure(20)).toBeLessThanOrEqual(41_000_000)
   expect(world.agreement.decisions.some(({ round }) => round > 0)).toBe(true)
 })
 

@@ -145,7 +145,8 @@ describe('the dependencies', () => {
         // Objects need a synchronous hash when they wake, and must not load the rest of noble.ts
         // for it.
         'protocol/core/admission/settings-hash.ts',
-        // The DAG's machine compares hashes before it votes, and a machine is synchronous.
+        // These machines compare hashes before they vote, and a machine is synchronous.
+        'protocol/features/agreement/crypto/state-tree.ts',
         'protocol/features/dag/crypto/wire.ts',
         'protocol/core/crypto/pure-ed25519.ts',
         'protocol/core/crypto/pure-ml-dsa.ts',

@@ -10,7 +10,7 @@
 // towards a quorum, and safety does not depend on it.
 
 import type { Machine } from '../../../core/base/machine-interface.ts'
-import { type DecisionRows, History } from '../history.ts'
+import type { History } from '../history.ts'
 import type { Ledger } from '../ledger.ts'
 import { EDGE_SNAPSHOT_BYTES_MAX } from '../limits.ts'
 import { Snapshots } from '../snapshots.ts'
@@ -90,10 +90,12 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
    */
   readonly #failedProposals: Set<string>
 
-  constructor(ledger: Ledger, stored: OfferRecord | undefined, rows?: DecisionRows) {
+  constructor(history: History, stored: OfferRecord | undefined) {
+    const { ledger } = history
+
     this.ledger = ledger
-    this.history = new History(ledger, rows)
-    this.snapshots = new Snapshots(ledger, this.history, EDGE_SNAPSHOT_BYTES_MAX)
+    this.history = history
+    this.snapshots = new Snapshots(history, EDGE_SNAPSHOT_BYTES_MAX)
     this.#failedProposals = new Set(stored?.failed.filter((id) => ledger.open.has(id)))
     this.#offerRecord = stored?.ballot.number === ledger.nextNumber ? stored : undefined
   }

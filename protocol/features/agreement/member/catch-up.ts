@@ -33,9 +33,9 @@ export class CatchUp {
   #lastUploadStart = 0
   #lastDownloadStart = 0
 
-  constructor(ledger: Ledger, history: History, send: Send) {
-    this.snapshots = new Snapshots(ledger, history, PEER_SNAPSHOT_BYTES_MAX)
-    this.#ledger = ledger
+  constructor(history: History, send: Send) {
+    this.snapshots = new Snapshots(history, PEER_SNAPSHOT_BYTES_MAX)
+    this.#ledger = history.ledger
     this.#history = history
     this.#send = send
   }

@@ -14,10 +14,10 @@
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { NEVER } from '../../../core/base/units.ts'
 import type { Epoch } from '../epoch.ts'
-import { History } from '../history.ts'
+import { History, type HistoryLimits } from '../history.ts'
 import { withdrawalKey } from '../keys.ts'
 import type { Ledger, Objection } from '../ledger.ts'
-import { LEADER_TIMEOUT_MS, RECENT_DECISIONS } from '../limits.ts'
+import { LEADER_TIMEOUT_MS } from '../limits.ts'
 import {
   type Certificate,
   EDGE,
@@ -74,16 +74,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   #route: 'edge' | 'direct' = 'edge'
   #timer = new ProgressTimer()
 
-  constructor(self: string, ledger: Ledger, random: Random) {
+  constructor(self: string, ledger: Ledger, random: Random, limits?: HistoryLimits) {
     this.self = self
     this.ledger = ledger
     this.random = random
-    this.history = new History(ledger)
+    this.history = new History(ledger, limits)
     this.#answers = new Answers(ledger)
 
     const send: Send = (to, message) => this.#send(to, message)
     this.#edgeWatch = new EdgeWatch(this, send)
-    this.#catchUp = new CatchUp(ledger, this.history, send)
+    this.#catchUp = new CatchUp(this.history, send)
   }
 
   get wakeAtMs(): number | undefined {
@@ -410,7 +410,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     // Skipping hides decisions from the application. A validator must not force that on us while
     // we are so close behind that the edge can supply them all.
     const { number } = outcome.decisions.at(-1) as Certificate
-    const isCloseBehind = number - this.ledger.lastNumber <= RECENT_DECISIONS
+    const isCloseBehind = number - this.ledger.lastNumber <= this.history.limits.recentDecisions
     if (from !== EDGE && isCloseBehind && this.#isEdgeConnected) {
       return this.#catchUp.syncWithEdge()
     }
@@ -552,6 +552,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
   /** Sets the timeout to fire within `withinMs`, unless it is due sooner already. */
   #armTimeout(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
+    // The wait doubles with each round that a validator leads. If further proposals cut it short,
+    // slow validators would abandon one round after another.
+    const isLedByValidator = (this.#voting?.progress.round ?? EDGE_ROUND) > EDGE_ROUND
+    if (isLedByValidator && this.#timer.dueAtMs !== NEVER) {
+      return
+    }
+
     // Waiting for a disconnected edge is pointless, so we time out at once, which asks for a new
     // leader. After that we wait normally, or we would do nothing but time out.
     const dependsOnLostEdge = this.#route === 'edge' && !this.#isEdgeConnected

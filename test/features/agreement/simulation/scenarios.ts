@@ -5,13 +5,14 @@ import type { MemberMachine } from '../../../../protocol/features/agreement/memb
 import { EDGE, type SignedProposal } from '../../../../protocol/features/agreement/types.ts'
 import { Random } from '../../../sim/random.ts'
 import { Attacker, TACTICS, type Tactic } from './attacker.ts'
+import { addLosses, countWrongStates, forgeSnapshots, TINY_LIMITS } from './pruning.ts'
 import { type Peer, World, type WorldOptions } from './world.ts'
 
 export interface Setup extends WorldOptions {
   readonly decisions: number
   readonly seed: number | string
   readonly tactics?: readonly Tactic[]
-  /** Whether to inject partitions, reloads, refusals and membership changes. Default: true. */
+  /** Whether to inject partitions, reloads, refusals, membership changes and pruning. Default: true. */
   readonly hasFaults?: boolean
   /** Maximum duration of the attack on each decision. By default, it is chosen from the seed. */
   readonly attackMs?: number
@@ -19,10 +20,7 @@ export interface Setup extends WorldOptions {
   ended?(world: World): void
 }
 
-/**
- * Number of decisions after which an agreement is replaced by a new one, because every reload
- * replays the whole history.
- */
+/** Number of decisions after which an agreement is replaced by a new one. */
 const HISTORY = 40
 
 const newCounts = () => ({
@@ -31,6 +29,10 @@ const newCounts = () => ({
   forks: 0,
   /** Decisions that were still open five minutes after the attack had ended. */
   undecided: 0,
+  /** How often a peer or the edge had a state, or was told an outcome, that is not the true one. */
+  wrongStates: 0,
+  skips: 0,
+  refusedStates: 0,
   ledByMembers: 0,
   edgeAccused: 0,
   partitions: 0,
@@ -54,13 +56,15 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
     counts.decided + counts.forks < setup.decisions && counts.undecided < setup.decisions;
     run++
   ) {
-    const world = new World(setup, new Random(`${setup.seed}/${run}`))
+    const limits = setup.hasFaults === false ? {} : { limits: TINY_LIMITS }
+    const world = new World({ ...setup, ...limits }, new Random(`${setup.seed}/${run}`))
     const attacker = new Attacker(world)
     world.adversary = attacker
     watch(world, counts)
 
     if (setup.hasFaults !== false) {
       world.approves = () => world.random.chance(0.98)
+      forgeSnapshots(world)
     }
 
     while (world.decisions.length < HISTORY && counts.decided < setup.decisions) {
@@ -71,6 +75,7 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
         break
       }
 
+      counts.wrongStates += countWrongStates(world)
       counts[isDecided ? 'decided' : 'undecided']++
 
       if (!isDecided) {
@@ -92,12 +97,17 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
 function watch(world: World, counts: Counts): void {
   let isAccused = false
   world.observe = (_, effect) => {
-    if (effect.kind !== 'conflictingOffers' || isAccused) {
-      return
+    if (effect.kind === 'conflictingOffers' && !isAccused) {
+      isAccused = true
+      counts.edgeAccused++
+    } else if (effect.kind === 'stateRefused') {
+      counts.refusedStates++
+    } else if (effect.kind === 'saveDecisions' && effect.added.length > 1) {
+      counts.skips++
+    } else if (effect.kind === 'proposalLost' && effect.objection === 'conflict') {
+      const hasWon = world.decisions.some(({ proposal }) => proposal === effect.proposal)
+      counts.wrongStates += Number(hasWon)
     }
-
-    isAccused = true
-    counts.edgeAccused++
   }
 }
 
@@ -164,6 +174,7 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   const attackMs = setup.attackMs ?? random.pick([2_000, 8_000, 40_000])
   if (hasFaults) {
     addFaults(world, counts, 8_000)
+    addLosses(world)
   }
 
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0

@@ -7,6 +7,7 @@
 
 import { NEVER, NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { Epoch, ORIGINAL_DEVICE } from '../../../../protocol/features/agreement/epoch.ts'
+import { History, type HistoryLimits } from '../../../../protocol/features/agreement/history.ts'
 import {
   isHousekeepingKey,
   withdrawalKey,
@@ -25,6 +26,7 @@ import {
   EDGE,
   EVERYONE,
   type Message,
+  NO_STATE,
   type SignedProposal,
   VALIDATORS,
   type Vote,
@@ -34,7 +36,6 @@ import type { Random } from '../../../sim/random.ts'
 import { World as Simulator } from '../../../sim/simulator.ts'
 
 export const EDGE_KEY = 'key of the edge'
-const SYNC_DECISIONS = 8
 
 export interface Peer {
   readonly id: string
@@ -45,6 +46,8 @@ export interface Peer {
   /** The member's machine, or undefined for a hostile member. */
   machine: MemberMachine | undefined
   record: VotingRecord
+  /** The decisions that the peer has stored, by number. */
+  readonly disk: Map<number, Certificate>
   /** The name of the device that runs the machine. */
   device: string
   wakeAtMs: number
@@ -68,6 +71,8 @@ export interface WorldOptions {
   readonly hostile: number
   /** How many of the members vote. By default, all do. */
   readonly validators?: number
+  /** Smaller limits make the machines prune sooner, and send more pages. */
+  readonly limits?: HistoryLimits
   /** Returns how much later than usual the peer with this index sends and receives. */
   lagMs?(index: number): number
 }
@@ -105,7 +110,7 @@ export class World {
   readonly honest: readonly Peer[]
   readonly hostile: readonly Peer[]
   readonly founding: SignedProposal
-  /** The first certificate that an honest peer saw for each decision number. */
+  /** The first certificate that an honest peer or the edge saw for each decision number. */
   readonly decisions: Certificate[] = []
   adversary: Adversary | undefined
   approves: (peer: Peer, proposal: SignedProposal) => boolean = () => true
@@ -116,9 +121,13 @@ export class World {
   deliver = (peer: Peer, input: MemberInput): void => this.dispatch(peer, input)
   /** If set, proposals are approved by whoever observes `requestApproval`. */
   leavesApprovals = false
-  sent: (message: Message) => void = () => {}
-  readonly #log: LogMachine
-  readonly #stored: Certificate[] = []
+  sent: (message: Message, to: string) => void = () => {}
+  /** Returns what the recipient gets in place of a message. */
+  tamper = (_from: string, message: Message): Message => message
+  log!: LogMachine
+  readonly #limits: HistoryLimits | undefined
+  /** Follows `decisions`, so that hostile members know which digest to sign. */
+  readonly #history: History
   /** The first epoch, which all peers share to save memory. */
   readonly #firstEpoch: Epoch
   #proposals = 0
@@ -133,6 +142,7 @@ export class World {
         latencyMs,
         machine: undefined,
         record: { number: 0, round: 0 },
+        disk: new Map(),
         device: ORIGINAL_DEVICE,
         wakeAtMs: NEVER,
         side: 0,
@@ -149,7 +159,9 @@ export class World {
       validators: members.slice(0, options.validators ?? 0),
     }
     this.#firstEpoch = new Epoch(this.founding)
-    this.#log = new LogMachine(new Ledger(this.founding), undefined)
+    this.#limits = options.limits
+    this.#history = new History(new Ledger(this.founding))
+    this.restoreEdge(0)
 
     for (const peer of this.honest) {
       this.reload(peer)
@@ -170,17 +182,39 @@ export class World {
     }
   }
 
+  /** Returns the digest of the state after this decision, if it is or may become final. */
+  digestAfter(number: number, proposal: SignedProposal): string {
+    return number === this.#history.ledger.nextNumber
+      ? this.#history.digestAfter(proposal)
+      : (this.decisions[number - 1]?.state ?? NO_STATE)
+  }
+
+  /** Starts the edge from a backup that was made after this many decisions. */
+  restoreEdge(decisionCount: number): void {
+    const history = new History(new Ledger(this.founding), this.#limits)
+    for (const certificate of this.decisions.slice(0, decisionCount)) {
+      history.append(certificate)
+    }
+
+    this.log = new LogMachine(history, undefined)
+
+    for (const peer of this.honest) {
+      this.dispatch(peer, { kind: 'edgeChanged', isConnected: peer.side === 0 })
+    }
+  }
+
   /** Reloads the peer, which keeps only the state that it has saved. */
   reload(peer: Peer): void {
-    const saved = peer.machine?.decisions ?? []
+    const decisions = [...peer.disk.values()].sort((a, b) => a.number - b.number)
     peer.machine = new MemberMachine(
       peer.id,
       new Ledger(this.founding, { epoch: this.#firstEpoch }),
       () => this.random.unit(),
+      this.#limits,
     )
 
-    for (const message of saved) {
-      this.dispatch(peer, { kind: 'message', from: EDGE, message })
+    if (decisions.length > 0) {
+      this.dispatch(peer, { kind: 'restore', decisions })
     }
 
     this.dispatch(peer, { kind: 'startVoting', record: peer.record, device: peer.device })
@@ -226,7 +260,8 @@ export class World {
    * Sends a message unless a partition blocks it. Hostile members can reach both sides of a
    * partition.
    */
-  send(from: string, to: string, message: Message, delayMs = 0): void {
+  send(from: string, to: string, original: Message, delayMs = 0): void {
+    const message = this.tamper(from, original)
     const [sender, receiver] = [this.byId.get(from), this.byId.get(to)]
     const isHostile = (sender && !sender.machine) || (receiver && !receiver.machine)
     if (!isHostile && (sender?.side ?? 0) !== (receiver?.side ?? 0)) {
@@ -235,7 +270,7 @@ export class World {
 
     const latencyMs = from === to ? 0 : (sender?.latencyMs ?? 0) + (receiver?.latencyMs ?? 0)
     if (from !== to) {
-      this.sent(message)
+      this.sent(message, to)
     }
 
     this.queue.after(latencyMs + delayMs, () => {
@@ -256,8 +291,8 @@ export class World {
 
     if (effect.kind === 'saveRecord') {
       peer.record = effect.record
-    } else if (effect.kind === 'decided') {
-      this.decisions[effect.certificate.number - 1] ??= effect.certificate
+    } else if (effect.kind === 'saveDecisions') {
+      this.#save(peer, effect.added, effect.pruned)
     } else if (effect.kind === 'requestApproval' && !this.leavesApprovals) {
       const kind =
         isHousekeepingKey(effect.proposal.key) || this.approves(peer, effect.proposal)
@@ -284,6 +319,24 @@ export class World {
     this.observe(peer, effect)
   }
 
+  #save({ disk }: Peer, added: readonly Certificate[], pruned: readonly number[]): void {
+    for (const certificate of added) {
+      disk.set(certificate.number, certificate)
+      this.#recordDecision(certificate)
+    }
+
+    for (const number of pruned) {
+      disk.delete(number)
+    }
+  }
+
+  #recordDecision(certificate: Certificate): void {
+    if (certificate.number === this.#history.ledger.nextNumber) {
+      this.decisions.push(certificate)
+      this.#history.append(certificate)
+    }
+  }
+
   #sendAll(peer: Peer, { ledger }: MemberMachine, to: string, message: Message): void {
     if (to === VALIDATORS) {
       for (const id of ledger.epoch.validators) {
@@ -298,33 +351,34 @@ export class World {
     }
   }
 
+  get #head(): Message {
+    return { kind: 'head', number: this.log.ledger.nextNumber, isFull: false }
+  }
+
   #receiveAtEdge(from: string, message: Message): void {
     if (this.adversary?.intercepts(from, message)) {
       return
     }
 
     if (message.kind === 'sync') {
-      const { ledger, messagesInProgress } = this.#log
-      const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
-      const rest = message.number + decisions.length === ledger.nextNumber ? messagesInProgress : []
-      for (const each of [
-        ...decisions,
-        ...rest,
-        { kind: 'head', number: ledger.nextNumber, isFull: false } as const,
-      ]) {
+      for (const each of [...this.log.answerSync(from, message), this.#head]) {
         this.send(EDGE, from, each)
       }
 
       return
     }
 
-    for (const effect of this.#log.receive({ kind: 'message', from, message })) {
+    for (const effect of this.log.receive({ kind: 'message', from, message })) {
       if (effect.kind === 'broadcast') {
         for (const id of effect.to ?? idsOf(this.peers)) {
           this.send(EDGE, id, effect.message)
         }
-      } else if (effect.kind === 'storeDecision') {
-        this.#stored.push(effect.certificate)
+      } else if (effect.kind === 'decided') {
+        this.#recordDecision(effect.certificate)
+      } else if (effect.kind === 'announceHead') {
+        for (const { id } of this.peers) {
+          this.send(EDGE, id, this.#head)
+        }
       } else if (effect.kind === 'signOffer') {
         this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
       }
@@ -332,6 +386,6 @@ export class World {
   }
 }
 
-export function voteOf(signer: string, { phase, number, round, proposal }: Ballot): Vote {
-  return { kind: 'vote', phase, number, round, proposal, signer, keyAndSignature: NO_BYTES }
+export function voteOf(signer: string, { phase, number, round, state, proposal }: Ballot): Vote {
+  return { kind: 'vote', phase, number, round, state, proposal, signer, keyAndSignature: NO_BYTES }
 }

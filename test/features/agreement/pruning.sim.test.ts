@@ -1,0 +1,147 @@
+// Tests what newcomers, returning members and the edge do once decisions have been pruned. The
+// client and the edge are the real ones, with their default limits.
+
+import { expect, it } from 'vitest'
+import { RECENT_DECISIONS } from '../../../protocol/features/agreement/limits.ts'
+import type { Certificate } from '../../../protocol/features/agreement/types.ts'
+import { errorCode, HOUR, MINUTE, SECOND } from '../../sim/clients/team.ts'
+import { Board, type Voter } from './board.ts'
+
+/** Enough decisions for everything before them to be pruned. */
+const LONG = RECENT_DECISIONS + 12
+const KEYS = ['key 0', 'key 1', 'key 2', 'key 3', 'key 4']
+
+type Voters = [Voter, Voter, Voter, Voter]
+
+const idsIn = ({ agreement }: Pick<Voter, 'agreement'>) => KEYS.map((key) => agreement.get(key)?.id)
+
+function readRows({ log }: Board) {
+  return new Map(log.storage.kv.list() as [string, unknown][])
+}
+
+function restoreRows({ log, team }: Board, rows: ReadonlyMap<string, unknown>): void {
+  for (const [key] of log.storage.kv.list()) {
+    log.storage.kv.delete(key as string)
+  }
+
+  for (const [key, value] of rows) {
+    log.storage.kv.put(key, value)
+  }
+
+  team.edge.restart(0)
+}
+
+it('keeps old proofs valid, and gives a returning member every confirmed append and its vote', async () => {
+  const board = await Board.start()
+  const { team, sdk } = board
+  const [ada, bob, cy, dan] = board.voters as Voters
+  const decision = await ada.tab.run(() => ada.agreement.propose('key 0', 'first'))
+  const vertex = await dan.tab.run(() => dan.dag.append('before leaving'))
+  const [decisionProof, vertexProof] = [decision.proof, vertex.proof as Uint8Array]
+
+  await dan.tab.close()
+  await board.decide(LONG, [ada, bob, cy])
+  const returned = await board.open(await dan.tab.device.open())
+  expect(idsIn(returned)).toEqual(idsIn(ada))
+  expect(returned.dag.data.get('count')).toBe(board.confirmed + 1)
+
+  // What it has stored is enough after a reload, and the others now need its vote.
+  const reloaded = await board.open(await returned.tab.reload())
+  await cy.tab.close()
+  await board.decide(3, [reloaded])
+
+  await ada.tab.run(async () => {
+    const { id } = ada.agreement
+    expect(await sdk.verifyDecision(decisionProof, id)).toMatchObject({ value: 'first' })
+    expect(await sdk.verifyVertex(vertexProof, id, 'counter')).toMatchObject({ isAccepted: true })
+  })
+
+  await team.advance(SECOND)
+  expect(bob.dag.data.get('count')).toBe(board.confirmed + 1)
+})
+
+it('tells a member that has skipped decisions no wrong outcome, and one value for each key', async () => {
+  const board = await Board.start()
+  const { team } = board
+  const [ada, bob, cy, dan] = board.voters as Voters
+  const outcomes: Record<string, string> = {}
+  const heard: string[] = []
+  dan.agreement.on('decision', ({ key }) => void heard.push(key))
+
+  for (const key of ['kept', 'replaced']) {
+    dan.tab.start(async () => {
+      outcomes[key] = await errorCode(dan.agreement.propose(key, 1, { timeoutMs: HOUR }))
+    })
+  }
+
+  await team.until(() => board.asked.has('kept') && board.asked.has('replaced'))
+  dan.tab.device.goOffline()
+  await team.until(() => ada.agreement.get('kept') && ada.agreement.get('replaced'))
+  await ada.tab.run(() => ada.agreement.propose('replaced', 2))
+  await board.decide(LONG, [ada, bob, cy])
+
+  dan.tab.device.goOnline()
+  await team.until(() => dan.dag.data.get('count') === board.confirmed)
+  expect(outcomes).toEqual({ kept: 'none', replaced: 'not-found' })
+  expect(heard.toSorted()).toEqual(['kept', ...KEYS, 'replaced'])
+})
+
+it('lets the members bring an edge up to date from a backup that is older than all they keep', async () => {
+  const board = await Board.start(['ada'])
+  const [ada] = board.voters as Voters
+  await board.decide(1)
+  const backup = readRows(board)
+
+  // These take several pages.
+  for (let index = 0; index < 60; index++) {
+    await ada.tab.run(() => ada.agreement.propose(`extra ${index}`, index))
+  }
+
+  await board.decide(LONG)
+  restoreRows(board, backup)
+  await board.team.advance(MINUTE)
+
+  for (const { tab } of board.voters) {
+    await tab.close()
+  }
+
+  const newcomer = await board.admitNewcomer('eve')
+  expect(idsIn(newcomer)).toEqual(idsIn(ada))
+  expect(newcomer.agreement.get('extra 59')?.value).toBe(59)
+})
+
+it('refuses a state in which the edge has left out a key, or has an older or invented value', async () => {
+  const board = await Board.start(['ada'])
+  const [ada] = board.voters as Voters
+  const findRow = (rows: Map<string, unknown>) =>
+    [...rows].findLast(([, row]) => (row as Certificate).proposal?.key === 'owner of the seat') as [
+      string,
+      Certificate,
+    ]
+
+  await ada.tab.run(() => ada.agreement.propose('owner of the seat', 'ada'))
+  const [olderKey, older] = findRow(readRows(board))
+  await ada.tab.run(() => ada.agreement.propose('owner of the seat', 'bob'))
+  await board.decide(LONG)
+
+  const genuine = readRows(board)
+  const [newerKey, newer] = findRow(genuine)
+  const others = [...genuine].filter(([key]) => key !== newerKey)
+  const forgeries: [string, unknown][][] = [
+    others,
+    [...others, [olderKey, older]],
+    [...others, [newerKey, { ...newer, proposal: older.proposal }]],
+  ]
+
+  for (const [index, rows] of forgeries.entries()) {
+    restoreRows(board, new Map(rows))
+    await expect(board.admitNewcomer(`victim${index}`)).rejects.toMatchObject({
+      code: 'unverified',
+      message: expect.stringContaining('a state that the members have not signed'),
+    })
+  }
+
+  restoreRows(board, genuine)
+  const { agreement } = await board.admitNewcomer('eve')
+  expect(agreement.get('owner of the seat')?.value).toBe('bob')
+})
