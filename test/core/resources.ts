@@ -7,7 +7,7 @@ export const LINK: Resources = [
   'waitingMessages',
   'unsettledBytes',
   { '#lanes.*.flow': ['bytesInFlight'] },
-  { '#options.received.lanes.*': ['#early', '#earlyBytes', '#unreadBytes'] },
+  { '#options.received.sequences.*': ['#early', '#earlyBytes', 'unreadBytes'] },
 ]
 
 export const STREAMS: Resources = [

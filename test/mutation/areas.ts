@@ -26,8 +26,9 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   lanes: {
     mutate: [
-      'protocol/core/link/incoming-lane.ts receive takeAck #skipTo #hasRoomFor #append',
-      'protocol/core/link/outgoing-lane.ts acknowledge withdraw #cut',
+      'protocol/core/link/incoming-sequence.ts receive takeAck #skipTo #hasRoomFor #append',
+      'protocol/core/link/outgoing-lane.ts withdraw #cut',
+      'protocol/core/link/outgoing-sequence.ts acknowledge withdraw hasRoomFor',
       'protocol/core/link/machine.ts addDatagram',
     ],
     tests: ['test/core/link/{machine,pacing}.test.ts'],

@@ -22,7 +22,7 @@ import {
   LinkMachine,
   type Received,
 } from '../../../protocol/core/link/machine.ts'
-import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
+import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-sequence.ts'
 import {
   type DeclineReason,
   type Rejection,
@@ -586,8 +586,9 @@ export class PeerLink implements Endpoint {
     }
   }
 
-  #deliver({ lane, data, via, number }: Extract<LinkEffect, { kind: 'deliver' }>): void {
+  #deliver({ sequence, data, via, number }: Extract<LinkEffect, { kind: 'deliver' }>): void {
     const { counts, listener, settings } = this.#owner
+    const { lane } = sequence
     const bytes = data.length // Read the length now, so that the closures do not retain the data.
 
     if (lane !== 'service') {
@@ -600,13 +601,13 @@ export class PeerLink implements Endpoint {
     }
 
     const handling = createHandling(
-      (rejection?: Rejection) => this.#dispatch({ kind: 'verdict', lane, number, rejection }),
-      () => this.#dispatch({ kind: 'read', lane, bytes }),
+      (rejection?: Rejection) => this.#dispatch({ kind: 'verdict', sequence, number, rejection }),
+      () => this.#dispatch({ kind: 'read', sequence, bytes }),
     )
 
     if (lane === 'service' && data[0] === SERVICE_SIGNAL) {
       if (via === 'relay') {
-        this.#dispatch({ kind: 'delayAck', lane, number })
+        this.#dispatch({ kind: 'delayAck', sequence, number })
       }
 
       handling.finish()

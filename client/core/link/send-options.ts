@@ -6,7 +6,7 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Lane } from '../../../protocol/core/link/frames.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
-import type { Gate, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
+import type { Gate, OutgoingMessage } from '../../../protocol/core/link/outgoing-sequence.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 

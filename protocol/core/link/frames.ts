@@ -1,11 +1,11 @@
 // What a link hands to its carriers, and what is inside a sealed frame. WIRE.md has examples.
 
-import { PRIORITIES } from '../base/containers/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../base/containers/priority-queue.ts'
 import * as t from '../base/formats/basic-codecs.ts'
 import { u64 } from '../base/formats/codec.ts'
 import { REJECTION } from '../wire/frame-registry.ts'
 
-/** Each lane has its own order and window, so none of them waits for another. */
+/** Each lane has its own queue and pace, so none of them waits for another. */
 export const LANES = [
   'service', // the client's own messages: signals, room keys and those of features
   'replies', // replies and presence, for which a listener that blocks `messages` may be waiting
@@ -15,6 +15,12 @@ export const LANES = [
 ] as const
 
 export type Lane = (typeof LANES)[number]
+
+/** Names a *sequence*: one priority of a lane, which has its own numbers, order and window. */
+export interface SequenceName {
+  readonly lane: Lane
+  readonly priority: Priority
+}
 
 /**
  * A carrier may keep these apart, as WebRTC does with three data channels. `bulk` has the streams,
@@ -47,7 +53,7 @@ export const CARD = t.record({
   signature: t.rest,
 })
 
-const lane = t.oneOf(...LANES)
+const sequence = { lane: t.oneOf(...LANES), priority: t.oneOf(...PRIORITIES) }
 
 /** The sender has stopped sending the fragments before `base`, so nobody should wait for them. */
 const base = u64
@@ -55,19 +61,17 @@ const base = u64
 /** A packet is any number of these parts. */
 export const PART = t.union({
   fragment: {
-    lane,
+    ...sequence,
     base,
     number: u64,
-    /** The fragments of messages with different priorities may alternate. */
-    priority: t.oneOf(...PRIORITIES),
     /** Where it belongs in its message. An `erased` fragment only takes up its number. */
     place: t.oneOf('only', 'first', 'middle', 'last', 'erased'),
     data: t.sized(t.rest),
   },
   /** Asks for an acknowledgement that repeats the token. */
-  probe: { lane, base, token: t.u32 },
+  probe: { ...sequence, base, token: t.u32 },
   ack: {
-    lane,
+    ...sequence,
     /** The first fragment that has not arrived. */
     missing: u64,
     /** The first fragment that has not arrived, or whose message awaits its verdict. */
@@ -83,7 +87,7 @@ export const PART = t.union({
   /** `isRelayUp` is false if the sender has lost the edge, which the edge may not have noticed. */
   pong: { sentAt: u64, isRelayUp: t.flag },
   /** A fragment has overtaken an earlier one, so no acknowledgement can cover it yet. */
-  early: { lane, number: u64 },
+  early: { ...sequence, number: u64 },
 })
 
 export const PACKET = t.list(PART)

@@ -24,7 +24,7 @@ export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
 /** A link carries that much, and what a room adds to a message: its position, fences and seal. */
 export const WRAPPED_MESSAGE_BYTES_MAX = LINK_MESSAGE_BYTES_MAX + 64 * KIB
 
-/** The window of each lane. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
+/** The window of each sequence. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
 export const LINK_WINDOW_BYTES = 2 * MIB
 
 /** The window also ends after this many fragments, whose verdicts fit into one acknowledgement. */

@@ -6,8 +6,8 @@
 // (crypto/pair-keys.ts), so a packet is the same on every carrier.
 //
 // Invariants
-// 1. A message is delivered at most once, in the order of its lane and priority, even across links
-//    that share a `Received`.
+// 1. A message is delivered at most once, in the order of its sequence, even across links that
+//    share a `Received`.
 // 2. A fragment is kept until it is settled, and is repeated only when the receiver lacks it.
 // 3. Each message is settled, unless the host cancels it.
 // 4. Memory is bounded by the windows, the largest message, and the host's limit on its queue.
@@ -26,11 +26,20 @@ import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import { DirectWatch, smoothed } from './direct-watch.ts'
-import { type CarrierChannel, LANES, type Lane, PACKET, PART, type Part } from './frames.ts'
-import { IncomingLane, type IncomingMessage } from './incoming-lane.ts'
+import {
+  type CarrierChannel,
+  LANES,
+  type Lane,
+  PACKET,
+  PART,
+  type Part,
+  type SequenceName,
+} from './frames.ts'
+import { type IncomingMessage, IncomingSequence } from './incoming-sequence.ts'
 import { BUSY_BYTES, type LinkSettings, MAIN_CONNECTION, PACKET_BYTES_MAX } from './limits.ts'
 import type { LinkQuality } from './link-meter.ts'
-import { OutgoingLane, type OutgoingMessage, type OutgoingPart } from './outgoing-lane.ts'
+import { OutgoingLane } from './outgoing-lane.ts'
+import type { OutgoingMessage, OutgoingPart } from './outgoing-sequence.ts'
 
 /** The waits between requests for keys. A link with nothing to send stops after a few. */
 const KEYS_RETRY_MIN_MS = 2_000
@@ -75,14 +84,14 @@ export type LinkInput =
   /** The receiver of a delivered message accepts it, unless `rejection` is set. */
   | {
       readonly kind: 'verdict'
-      readonly lane: Lane
+      readonly sequence: SequenceName
       readonly number: number
       readonly rejection: Rejection | undefined
     }
   /** Nobody waits for that verdict, so it can share an acknowledgement with later ones. */
-  | { readonly kind: 'delayAck'; readonly lane: Lane; readonly number: number }
+  | { readonly kind: 'delayAck'; readonly sequence: SequenceName; readonly number: number }
   /** It has read that message. */
-  | { readonly kind: 'read'; readonly lane: Lane; readonly bytes: number }
+  | { readonly kind: 'read'; readonly sequence: SequenceName; readonly bytes: number }
   /** We have another relay, or none. A relay buffers at most `windowBytes` of each lane. */
   | {
       readonly kind: 'relay'
@@ -115,7 +124,11 @@ export type LinkEffect =
     }
   /** Send our card, to which the endpoint answers with what we lack. */
   | { readonly kind: 'requestKeys'; readonly via: PathName }
-  | ({ readonly kind: 'deliver'; readonly lane: Lane; readonly via: PathName } & IncomingMessage)
+  | ({
+      readonly kind: 'deliver'
+      readonly sequence: SequenceName
+      readonly via: PathName
+    } & IncomingMessage)
   | { readonly kind: 'deliverDatagram'; readonly data: Uint8Array; readonly via: PathName }
   /** An answer is late. If `isStalled`, the relay has carried none for several tries. */
   | { readonly kind: 'overdue'; readonly isStalled: boolean }
@@ -129,7 +142,8 @@ type Route = Omit<Extract<LinkEffect, { kind: 'transmit' }>, 'kind' | 'packet'>
 
 /** What we have received from an endpoint. It outlives a link, so that nothing arrives twice. */
 export class Received {
-  readonly lanes = new Map<Lane, IncomingLane>()
+  /** Those that the endpoint has used, which are few. */
+  readonly sequences: IncomingSequence[] = []
   #forgottenDatagram = 0
 
   readonly #datagrams = new BoundedMap<number, true>(RECENT_DATAGRAMS_MAX, (_, number) => {
@@ -137,18 +151,35 @@ export class Received {
   })
 
   get isEmpty(): boolean {
-    return this.lanes.size === 0 && this.#datagrams.size === 0
+    return this.sequences.length === 0 && this.#datagrams.size === 0
   }
 
   /** The size of the fragments that are not in a whole message yet. */
   get fragmentBytes(): number {
-    return [...this.lanes.values()].reduce((sum, lane) => sum + lane.fragmentBytes, 0)
+    return this.sequences.reduce((sum, { fragmentBytes }) => sum + fragmentBytes, 0)
+  }
+
+  unreadBytesOf(lane: Lane): number {
+    const sequences = this.sequences.filter(({ name }) => name.lane === lane)
+    return sequences.reduce((sum, { unreadBytes }) => sum + unreadBytes, 0)
+  }
+
+  sequenceOf({ lane, priority }: SequenceName): IncomingSequence {
+    let sequence = this.sequences.find(
+      ({ name }) => name.lane === lane && name.priority === priority,
+    )
+    if (sequence === undefined) {
+      sequence = new IncomingSequence({ lane, priority })
+      this.sequences.push(sequence)
+    }
+
+    return sequence
   }
 
   /** Frees those. Their sender repeats the early ones, and an incomplete message is rejected. */
   readonly dropFragments = (): void => {
-    for (const lane of this.lanes.values()) {
-      lane.dropFragments()
+    for (const sequence of this.sequences) {
+      sequence.dropFragments()
     }
   }
 
@@ -268,9 +299,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const times = [this.#needsKeys ? this.#requestKeysAtMs : NEVER]
 
     if (this.#canSeal && this.via !== undefined) {
-      const lanes = [...this.#lanes.values()]
+      const sequences = [...this.#lanes.values()].flatMap((lane) => [...lane.sequences.values()])
       times.push(this.direct?.pingAtMs ?? NEVER, this.observer?.wakeAtMs ?? NEVER)
-      times.push(this.#delayedAckAtMs, ...lanes.map(({ retryAtMs }) => retryAtMs))
+      times.push(this.#delayedAckAtMs, ...sequences.map(({ retryAtMs }) => retryAtMs))
     }
 
     const atMs = Math.min(...times)
@@ -305,13 +336,15 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #dispatch(input: LinkInput, nowMs: number): void {
+    const { received } = this.#options
+
     switch (input.kind) {
       case 'send': {
         const { lane, priority } = input.message
         const isFromApplication = lane === 'messages' || lane === 'broadcasts'
         this.#hasPriorities ||= isFromApplication && priority !== 'normal'
 
-        return this.#outgoingLane(lane, nowMs).queue.push(input.message)
+        return this.#outgoingLane(lane).push(input.message, toTicks(nowMs))
       }
 
       case 'cancel':
@@ -338,14 +371,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#receivePacket(input.bytes, input.via, nowMs)
 
       case 'verdict':
-        return this.#incomingLane(input.lane).settle(input.number, input.rejection)
+        return received.sequenceOf(input.sequence).settle(input.number, input.rejection)
 
       case 'delayAck':
         this.#delayedAckAtMs = Math.min(this.#delayedAckAtMs, nowMs + ACK_DELAY_MS)
-        return this.#incomingLane(input.lane).delayAck(input.number)
+        return received.sequenceOf(input.sequence).delayAck(input.number)
 
       case 'read':
-        return this.#incomingLane(input.lane).release(input.bytes)
+        return received.sequenceOf(input.sequence).release(input.bytes)
 
       case 'relay':
         this.#relayWindowBytes = input.windowBytes
@@ -416,20 +449,15 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#options.received.dropFragments()
   }
 
-  #outgoingLane(name: Lane, nowMs: number): OutgoingLane {
-    const lane =
-      this.#lanes.get(name) ?? new OutgoingLane(name, toTicks(nowMs), this.#options.settings)
+  #outgoingLane(name: Lane): OutgoingLane {
+    const lane = this.#lanes.get(name) ?? new OutgoingLane(name, this.#options.settings)
 
     this.#lanes.set(name, lane)
     return lane
   }
 
-  #incomingLane(name: Lane): IncomingLane {
-    const { lanes } = this.#options.received
-    const lane = lanes.get(name) ?? new IncomingLane(name)
-
-    lanes.set(name, lane)
-    return lane
+  #findOutgoing({ lane, priority }: SequenceName) {
+    return this.#lanes.get(lane)?.sequences.get(priority)
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -458,23 +486,24 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     switch (part.kind) {
       case 'fragment':
       case 'probe': {
-        const { lane } = part
-        const incoming = this.#incomingLane(lane)
-        const messages = incoming.receive(part, via)
+        const { received } = this.#options
+        const incoming = received.sequenceOf(part)
+        const sequence = incoming.name
+        const messages = incoming.receive(part, via, received.unreadBytesOf(part.lane))
         if (messages === undefined) {
           this.#effects.push({ kind: 'drop', reason: 'over-window' })
         } else if (direct && part.kind === 'fragment' && incoming.isEarly(part.number)) {
-          this.#enqueue(via, 'control', [{ kind: 'early', lane, number: part.number }])
+          this.#enqueue(via, 'control', [{ kind: 'early', ...sequence, number: part.number }])
         }
 
         for (const message of messages ?? []) {
-          this.#effects.push({ kind: 'deliver', lane, via, ...message })
+          this.#effects.push({ kind: 'deliver', sequence, via, ...message })
         }
         return
       }
 
       case 'ack': {
-        const roundTripMs = this.#lanes.get(part.lane)?.acknowledge(part, via, nowMs)
+        const roundTripMs = this.#findOutgoing(part)?.acknowledge(part, via, nowMs)
 
         // A stream's round trip consists mostly of the wait behind its other data.
         if (via === 'relay' && roundTripMs !== undefined && part.lane !== 'streams') {
@@ -485,7 +514,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       }
 
       case 'early':
-        this.#lanes.get(part.lane)?.onEarly(part.number)
+        this.#findOutgoing(part)?.onEarly(part.number)
         return direct?.onAnswer(nowMs)
 
       case 'datagram':
@@ -547,11 +576,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#delayedAckAtMs = NEVER
     }
 
-    for (const lane of this.#options.received.lanes.values()) {
-      const ack = lane.takeAck(this.#delayedAckAtMs === NEVER)
+    for (const sequence of this.#options.received.sequences) {
+      const ack = sequence.takeAck(this.#delayedAckAtMs === NEVER)
       if (ack !== undefined) {
-        const isStillUp = lane.via === 'direct' ? this.direct : this.#relayWindowBytes
-        this.#enqueue(isStillUp ? lane.via : via, 'control', [ack])
+        const isStillUp = sequence.via === 'direct' ? this.direct : this.#relayWindowBytes
+        this.#enqueue(isStillUp ? sequence.via : via, 'control', [ack])
       }
     }
 
@@ -605,8 +634,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     lane.flow.hasPriorities = this.#hasPriorities
 
-    const retriesBefore = lane.retries
-    const parts = lane.take(via, windowBytes, roundTripMs, nowMs)
+    const { parts, retries } = lane.take(via, windowBytes, roundTripMs, nowMs)
 
     if (!isRelayed && lane.flow.bytesInFlight >= BUSY_BYTES) {
       direct?.onBusy()
@@ -619,8 +647,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     direct?.onUsed(nowMs)
     this.#enqueue(via, isStreams ? 'bulk' : 'control', parts)
 
-    if (lane.retries > retriesBefore) {
-      const isStalled = isRelayed && lane.retries > RETRIES_PER_RELAY
+    if (retries > 0) {
+      const isStalled = isRelayed && retries > RETRIES_PER_RELAY
       this.#effects.push({ kind: 'overdue', isStalled })
     }
 

@@ -1,249 +1,118 @@
-// The sending half of a lane. It cuts messages into numbered fragments, and keeps each fragment
-// until the receiver has settled it. A fragment is cut only when the carrier can send it soon
-// (pacing.ts), and from whichever priority has its turn then, even in the middle of a message.
-//
-// It has one rule for retrying. When an acknowledgement is overdue, or the carrier has changed, it
-// sends a *probe*, and then repeats only what the answer shows to be missing. A receiver that is
-// merely slow therefore gets nothing twice.
+// The sending half of a lane, which decides whose fragment leaves next, and when. A fragment is cut
+// only when the carrier can send it soon (pacing.ts), and from whichever priority has its turn then,
+// even in the middle of a message. A priority whose window is full misses its turns.
 
-import { backoffMs } from '../base/backoff.ts'
 import { PRIORITIES, type Priority, PriorityQueue } from '../base/containers/priority-queue.ts'
-import { Queue } from '../base/containers/queue.ts'
-import type { Departure } from '../base/flow.ts'
 import type { PathName } from '../base/traffic.ts'
-import { KIB, NEVER, NO_BYTES } from '../base/units.ts'
-import type { Rejection } from '../wire/frame-registry.ts'
+import { KIB } from '../base/units.ts'
 import type { Lane, PartOf } from './frames.ts'
+import { FRAGMENT_BYTES_MAX, LINK_OVERHEAD_BYTES, type LinkSettings } from './limits.ts'
 import {
-  FRAGMENT_BYTES_MAX,
-  LINK_OVERHEAD_BYTES,
-  LINK_WINDOW_BYTES,
-  LINK_WINDOW_FRAGMENTS,
-  type LinkSettings,
-  MAIN_CONNECTION,
-} from './limits.ts'
+  type Outcome,
+  type OutgoingMessage,
+  type OutgoingPart,
+  OutgoingSequence,
+} from './outgoing-sequence.ts'
 import { MessageFlow } from './pacing.ts'
 
-/** The bounds of the wait for an acknowledgement, which doubles with each probe. */
-const RETRY_MIN_MS = 1_000
-const RETRY_MAX_MS = 8_000
-
-/** A critical message takes both carriers only if so little is unsettled, including itself. */
+/** Critical messages take both carriers only while so little of them is unsettled. */
 const REDUNDANT_BYTES_MAX = 64 * KIB
-
-/** Returns false to hold a fragment of this size back. Wake the link when that changes. */
-export type Gate = (bytes: number) => boolean
-
-/** The way that a delivered message took, or why it failed. */
-export type Outcome = PathName | Rejection | 'withdrawn' | 'abandoned'
-
-export interface OutgoingMessage {
-  readonly lane: Lane
-  readonly data: Uint8Array
-  readonly priority: Priority
-  readonly gate?: Gate | undefined
-  /** The room whose content this is, by which it can be withdrawn. */
-  readonly room?: string | undefined
-  /** The direct connection that takes it first. Repeats always take the main one. */
-  readonly connection?: number | undefined
-  /** One of its fragments has arrived ahead of its turn, or is being sent again. */
-  readonly onProgress?: ((event: 'early' | 'repeated') => void) | undefined
-  /** True if the receiver may delay its acknowledgement, which then measures no round trip. */
-  readonly isAckDelayed?: boolean | undefined
-  /** Only the first call counts. */
-  settle(outcome: Outcome): void
-}
-
-interface Fragment {
-  readonly number: number
-  readonly message: OutgoingMessage
-  /** Its `bytes` are what it counts against the window. */
-  readonly departure: Departure
-  place: PartOf<'fragment'>['place']
-  data: Uint8Array
-  via: PathName
-  connection: number
-  wasInDoubt?: boolean
-}
-
-export type OutgoingPart = PartOf<'fragment' | 'probe'> & { readonly connection?: number }
 
 export class OutgoingLane {
   readonly queue: PriorityQueue<OutgoingMessage>
   readonly flow = new MessageFlow()
-  unsettledBytes = 0
-  /** How often the wait for an acknowledgement has run out since the last one. */
-  retries = 0
-  retryAtMs = NEVER
+  /** Those of the priorities that have been used. */
+  readonly sequences = new Map<Priority, OutgoingSequence>()
 
   readonly #lane: Lane
-  readonly #unsettled = new Queue<Fragment>()
-  #nextNumber: number
-  /** The first fragment that is not known to have arrived. */
-  #firstInFlight: number
   /** How much of each partly sent message is in fragments. */
   readonly #sentBytes = new WeakMap<OutgoingMessage, number>()
-  /** The number of the latest critical fragment, and of the latest that took both carriers. */
-  #lastCritical = -1
-  #lastRedundant = -1
-  #windowBytes = LINK_WINDOW_BYTES
+  /** The priority of the latest fragment. */
+  #lastPriority: Priority = 'critical'
   #via: PathName | undefined
 
-  /** The unanswered probe, and the first fragment that was sent after it. */
-  #probe: { readonly token: number; readonly until: number } | undefined
-  #lastToken = 0
-  #isProbeDue = false
-  #lost: Fragment[] = []
-
-  /** `firstNumber` must exceed every number that an earlier link to the endpoint has used. */
-  constructor(lane: Lane, firstNumber: number, settings: LinkSettings) {
+  constructor(lane: Lane, settings: LinkSettings) {
     this.queue = new PriorityQueue(settings)
     this.#lane = lane
-    this.#nextNumber = firstNumber
-    this.#firstInFlight = firstNumber
+  }
+
+  get unsettledBytes(): number {
+    return [...this.sequences.values()].reduce((sum, each) => sum + each.unsettledBytes, 0)
   }
 
   get isIdle(): boolean {
-    return this.queue.length === 0 && this.#unsettled.length === 0
+    return this.queue.length === 0 && this.unsettledBytes === 0
+  }
+
+  /** `firstNumber` is used if this is the first message of its priority. */
+  push(message: OutgoingMessage, firstNumber: number): void {
+    const { lane, priority } = message
+    if (!this.sequences.has(priority)) {
+      this.sequences.set(priority, new OutgoingSequence({ lane, priority }, firstNumber, this.flow))
+    }
+
+    this.queue.push(message)
   }
 
   /** Call this when fragments may have been lost. */
   doubt(): void {
-    this.#isProbeDue = true
-    this.retries = 0
     this.flow.restart()
 
-    // One probe then finds what any of the connections has lost.
-    for (const fragment of this.#unsettled) {
-      fragment.connection = MAIN_CONNECTION
+    for (const sequence of this.sequences.values()) {
+      sequence.doubt()
     }
   }
 
-  /** Returns what can be sent now. `windowBytesMax` is the most that the carrier can buffer. */
-  take(via: PathName, windowBytesMax: number, roundTripMs: number, nowMs: number): OutgoingPart[] {
+  /**
+   * Returns what can be sent now. `carrierBytesMax` is the most that the carrier can buffer. If an
+   * acknowledgement has just become overdue, `retries` says how often that has happened in a row.
+   */
+  take(via: PathName, carrierBytesMax: number, roundTripMs: number, nowMs: number) {
     if (via !== this.#via) {
       this.#via = via
       this.doubt()
-    } else if (this.retryAtMs <= nowMs) {
-      this.#isProbeDue = true
-      this.retries++
     }
 
-    const repeated = this.#lost.splice(0).filter(({ number }) => number >= this.#base)
+    const hasQueue = (priority: Priority) => this.queue.lengthOf(priority) > 0
     const parts: OutgoingPart[] = []
+    let retries = 0
 
-    for (const fragment of repeated) {
-      fragment.connection = MAIN_CONNECTION
-      fragment.message.onProgress?.('repeated')
-      parts.push(this.#toPart(fragment, via))
-    }
+    for (const [priority, sequence] of this.sequences) {
+      const retriesBefore = sequence.retries
+      parts.push(...sequence.takeRepairs(via, hasQueue(priority), nowMs))
 
-    if (this.#isProbeDue && this.#awaitsAnswer) {
-      parts.push(this.#sendProbe())
-      this.retryAtMs = NEVER
-    }
-    this.#isProbeDue = false
-
-    this.flow.expectRoundTrip(roundTripMs, nowMs)
-
-    const windowBytes = Math.min(this.#windowBytes, windowBytesMax)
-    for (let next = this.#cut(windowBytes, nowMs); next; next = this.#cut(windowBytes, nowMs)) {
-      parts.push(this.#toPart(next, via))
-    }
-
-    if (!this.#awaitsAnswer) {
-      this.retryAtMs = NEVER
-    } else if (this.retryAtMs === NEVER) {
-      const firstWaitMs = Math.max(RETRY_MIN_MS, 2 * roundTripMs)
-      this.retryAtMs = nowMs + backoffMs(this.retries, firstWaitMs, RETRY_MAX_MS)
-    }
-
-    return parts
-  }
-
-  /**
-   * Returns the new critical fragments, and those before them, without which the receiver cannot
-   * deliver them. While messages are waiting, copies would only add to the congestion.
-   */
-  takeRedundant(): OutgoingPart[] {
-    const isCongested = this.queue.length > 0 || this.unsettledBytes > REDUNDANT_BYTES_MAX
-    const previous = this.#lastRedundant
-    if (isCongested || previous === this.#lastCritical) {
-      return []
-    }
-
-    this.#lastRedundant = this.#lastCritical
-    return [...this.#unsettled]
-      .filter(({ number }) => number > previous && number <= this.#lastCritical)
-      .map((fragment) => this.#toPart(fragment, fragment.via))
-  }
-
-  /**
-   * Settles the messages that an acknowledgement covers. Returns a round-trip time if it has one.
-   */
-  acknowledge(ack: PartOf<'ack'>, via: PathName, nowMs: number): number | undefined {
-    // It has been overtaken by a later one, or is meant for an earlier link.
-    if (ack.unsettled < this.#base || ack.unsettled > this.#nextNumber) {
-      return undefined
-    }
-
-    // A fragment has left the path when it arrives, however long its verdict takes.
-    const missing = Math.min(Math.max(ack.missing, ack.unsettled), this.#nextNumber)
-    while (this.#firstInFlight < missing) {
-      const { departure } = this.#find(this.#firstInFlight++) as Fragment
-      this.flow.onArrived(departure, nowMs)
-    }
-
-    const rejections = new Map(ack.rejected.map(({ number, reason }) => [number, reason]))
-    let newest: Fragment | undefined
-
-    while (this.#base < ack.unsettled) {
-      newest = this.#unsettled.shift() as Fragment
-      this.unsettledBytes -= newest.departure.bytes
-
-      if (newest.place === 'only' || newest.place === 'last') {
-        newest.message.settle(rejections.get(newest.number) ?? newest.via)
+      if (sequence.retries > retriesBefore) {
+        retries = Math.max(retries, sequence.retries)
       }
     }
 
-    if (newest !== undefined) {
-      this.retries = 0
-      this.retryAtMs = NEVER
+    this.flow.expectRoundTrip(roundTripMs, nowMs)
+
+    const cut = () => this.#cut(via, carrierBytesMax, nowMs)
+    for (let next = cut(); next !== undefined; next = cut()) {
+      parts.push(next)
     }
 
-    // A carrier keeps its order, so whatever was sent before the probe has arrived or is lost. If
-    // there are several connections, we blame only the one that holds up the lane.
-    if (ack.token === this.#probe?.token) {
-      const { until } = this.#probe
-      const culprit = this.#find(ack.missing)?.connection
-
-      this.#probe = undefined
-      this.#lost = [...this.#unsettled].filter(
-        ({ number, connection }) =>
-          number >= ack.missing && number < until && connection === culprit,
-      )
+    for (const [priority, sequence] of this.sequences) {
+      sequence.scheduleRetry(hasQueue(priority), roundTripMs, nowMs)
     }
 
-    this.#windowBytes = Math.min(ack.windowBytes, LINK_WINDOW_BYTES)
-    const isDistorted = newest?.wasInDoubt || newest?.message.isAckDelayed
-    return newest?.via === via && !isDistorted ? nowMs - newest.departure.atMs : undefined
+    return { parts, retries }
   }
 
-  onEarly(number: number): void {
-    this.#find(number)?.message.onProgress?.('early')
-  }
+  /** Returns the new critical fragments, unless so many wait that copies would congest the path. */
+  takeRedundant(): OutgoingPart[] {
+    const critical = this.sequences.get('critical')
+    const isCongested = this.queue.lengthOf('critical') > 0
 
-  #find(number: number): Fragment | undefined {
-    return this.#unsettled.at(number - this.#base)
+    return critical && !isCongested && critical.unsettledBytes <= REDUNDANT_BYTES_MAX
+      ? critical.takeCopies()
+      : []
   }
 
   /** Stops sending a message. The fragments that have been sent may still arrive. */
   cancel(message: OutgoingMessage): void {
-    if (this.queue.first() === message) {
-      this.queue.shift(0)
-    } else {
-      this.queue.retain((other) => other !== message)
-    }
+    this.queue.remove(message)
   }
 
   /** Fails the matching messages, and sends not another byte of them. */
@@ -256,49 +125,29 @@ export class OutgoingLane {
       return !matches(message)
     })
 
-    for (const fragment of this.#unsettled) {
-      if (matches(fragment.message)) {
-        fragment.place = 'erased'
-        fragment.data = NO_BYTES
-        fragment.message.settle(outcome)
-      }
+    for (const sequence of this.sequences.values()) {
+      sequence.withdraw(matches, outcome)
     }
   }
 
-  /** The oldest fragment that we may still send. */
-  get #base(): number {
-    return this.#nextNumber - this.#unsettled.length
+  #sequenceOf({ priority }: OutgoingMessage): OutgoingSequence {
+    return this.sequences.get(priority) as OutgoingSequence
   }
 
-  /** The acknowledgement that reopens a closed window can be lost like any other. */
-  get #awaitsAnswer(): boolean {
-    return this.#unsettled.length > 0 || (this.queue.length > 0 && this.#windowBytes === 0)
+  readonly #fitsWindow = (message: OutgoingMessage): boolean => {
+    const remainingBytes = message.data.length - (this.#sentBytes.get(message) ?? 0)
+    return this.#sequenceOf(message).hasRoomFor(Math.min(remainingBytes, FRAGMENT_BYTES_MAX))
   }
 
-  /**
-   * A repeated probe keeps its token, so that several answers cause only one round of resending.
-   */
-  #sendProbe(): OutgoingPart {
-    this.#probe ??= { token: ++this.#lastToken, until: this.#nextNumber }
-
-    for (const fragment of this.#unsettled) {
-      fragment.wasInDoubt = true
-    }
-
-    return { kind: 'probe', lane: this.#lane, base: this.#base, token: this.#probe.token }
-  }
-
-  /** Cuts the next fragment from the queue, if the pace, the window and its gate allow it. */
-  #cut(windowBytes: number, nowMs: number): Fragment | undefined {
-    const via = this.#via as PathName
-    const message = this.queue.first()
-    if (message === undefined || this.#unsettled.length >= LINK_WINDOW_FRAGMENTS) {
+  /** Cuts the next fragment from the queue, if the pace, the carrier and its gate allow it. */
+  #cut(via: PathName, carrierBytesMax: number, nowMs: number): OutgoingPart | undefined {
+    const message = this.queue.first(this.#fitsWindow)
+    if (message === undefined) {
       return undefined
     }
 
-    const previous = this.#find(this.#nextNumber - 1)?.message ?? message
-    const isOvertaking =
-      PRIORITIES.indexOf(message.priority) < PRIORITIES.indexOf(previous.priority)
+    const { priority } = message
+    const isOvertaking = PRIORITIES.indexOf(priority) < PRIORITIES.indexOf(this.#lastPriority)
 
     // Streams have paced their messages already, over all of their connections.
     const bytesMax =
@@ -313,53 +162,24 @@ export class OutgoingLane {
     const data = message.data.subarray(start, start + bytesMax)
     const bytes = data.length + LINK_OVERHEAD_BYTES
 
-    // An open window always takes one fragment, however small the window is.
-    const fits =
-      this.unsettledBytes + bytes <= windowBytes || (this.unsettledBytes === 0 && windowBytes > 0)
+    const fits = this.flow.bytesInFlight + bytes <= carrierBytesMax
     if (!fits || message.gate?.(data.length) === false) {
       return undefined
     }
 
     const end = start + data.length
-    let place: Fragment['place']
+    let place: PartOf<'fragment'>['place']
 
     if (end === message.data.length) {
       place = start === 0 ? 'only' : 'last'
-      this.queue.shift(bytes)
+      this.queue.remove(message)
     } else {
       place = start === 0 ? 'first' : 'middle'
-      this.queue.charge(message.priority, bytes)
       this.#sentBytes.set(message, end)
     }
 
-    const number = this.#nextNumber++
-    if (message.priority === 'critical') {
-      this.#lastCritical = number
-    }
-
-    const departure = this.flow.depart(bytes, nowMs)
-    const connection = (via === 'direct' ? message.connection : undefined) ?? MAIN_CONNECTION
-    const fragment = { number, message, departure, place, data, via, connection }
-
-    this.#unsettled.push(fragment)
-    this.unsettledBytes += bytes
-    return fragment
-  }
-
-  #toPart(fragment: Fragment, via: PathName): OutgoingPart {
-    const { number, place, data, connection } = fragment
-    const { priority } = fragment.message
-    fragment.via = via
-
-    return {
-      kind: 'fragment',
-      lane: this.#lane,
-      base: this.#base,
-      number,
-      priority,
-      place,
-      data,
-      connection,
-    }
+    this.queue.charge(priority, bytes)
+    this.#lastPriority = priority
+    return this.#sequenceOf(message).add({ message, place, data }, via, nowMs)
   }
 }

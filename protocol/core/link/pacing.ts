@@ -104,7 +104,7 @@ export class MessageFlow extends Flow {
     }
   }
 
-  /** Call this in the order of the departures. */
+  /** Call this in the order of each sequence's departures. */
   onArrived(departure: Departure, nowMs: number): void {
     const { roundTripMs, flightBytes } = this.arrive(departure, nowMs)
     if (this.deliveredBytes <= this.#outdatedBytes) {

@@ -26,6 +26,14 @@ function saturate({ tab, chat }: Member, count: number, priority: Priority, audi
   return watch(tab, () => Promise.all(numbers(count).map(send)))
 }
 
+async function joinPair(options = DIRECT) {
+  const ada = await join(team, 'ada', options)
+  const bob = await join(team, 'bob', options)
+  await team.advance(10 * SECOND)
+
+  return { ada, bob }
+}
+
 const loadOf = ({ received }: Member) => received.filter(Array.isArray).map(([number]) => number)
 const sentBytesOf = ({ tab }: Member) =>
   tab.page.uplink.totalBytes + tab.page.directUplink.totalBytes
@@ -74,6 +82,32 @@ describe.each([
 
     expect(loadOf(bob)).toEqual(numbers(300))
     expect(sentBytesOf(ada) - bytesBefore).toBeLessThan(1.1 * LOAD_BYTES)
+  })
+})
+
+describe.each([
+  { what: 'one peer wait for a slow broadcast', isToAll: false, relayOnly: false },
+  { what: 'one peer wait for a slow relayed broadcast', isToAll: false, relayOnly: true },
+  { what: 'a room wait for a slow message to one peer', isToAll: true, relayOnly: false },
+])('while low messages to $what', ({ isToAll, relayOnly }) => {
+  it('urgent ones arrive, and their calls resolve', async () => {
+    const { ada, bob } = await joinPair({ relayOnly })
+    const [audience, otherAudience] = isToAll ? [{}, { to: bob.id }] : [{ to: bob.id }, {}]
+    const send = (message: unknown, priority: Priority) =>
+      ada.chat.send(message, { ...audience, priority, timeoutMs: 2 * MINUTE })
+
+    // The larger count fills a window. Broadcasts are fewer, because each has to be signed.
+    const count = isToAll ? 40 : 1_100
+    saturate(ada, 1, 'low', otherAudience)
+    const waiting = watch(ada.tab, () => Promise.all(numbers(count).map((n) => send(n, 'low'))))
+    await team.advance(3 * SECOND)
+
+    const urgent = watch(ada.tab, () => send('urgent', 'high'))
+    await team.advance(1.5 * SECOND)
+    expect([urgent.code, bob.received]).toEqual(['none', ['urgent']])
+
+    await team.advance(MINUTE)
+    expect([waiting.code, bob.received.slice(2)]).toEqual(['none', numbers(count)])
   })
 })
 
@@ -139,14 +173,6 @@ describe.each(['one peer', 'a room'])('a critical message to %s', (whom) => {
 })
 
 describe('a busy path is not a dead one', () => {
-  async function joinPair(options = DIRECT) {
-    const ada = await join(team, 'ada', options)
-    const bob = await join(team, 'bob', options)
-    await team.advance(10 * SECOND)
-
-    return { ada, bob }
-  }
-
   it('after one stall, the log gets no broadcast that the link has delivered', async () => {
     const { ada, bob } = await joinPair()
     const { page } = ada.tab

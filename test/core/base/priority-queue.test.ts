@@ -69,6 +69,25 @@ describe('the priority queue', () => {
     expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
   })
 
+  it('passes over a priority that is not ready, which saves up no turns meanwhile', () => {
+    const queue = new PriorityQueue<Item>()
+    for (let n = 0; n < 200; n++) {
+      queue.push({ priority: 'low', n })
+      queue.push({ priority: 'normal', n })
+    }
+
+    for (let n = 0; n < 100; n++) {
+      const item = queue.first(({ priority }) => priority !== 'low') as Item
+      expect(item).toEqual({ priority: 'normal', n })
+
+      queue.remove(item)
+      queue.charge(item.priority, 1)
+    }
+
+    const next = Array.from({ length: 30 }, () => queue.shift()?.priority)
+    expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(11)
+  })
+
   it('lets a more urgent item overtake one that is partly served', () => {
     const queue = new PriorityQueue<Item>()
     queue.push({ priority: 'low', n: 0 })

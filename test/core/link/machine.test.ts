@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type Lane, PACKET, type Part, type PartOf } from '../../../protocol/core/link/frames.ts'
@@ -14,7 +14,7 @@ import {
   MAIN_CONNECTION,
   WRAPPED_MESSAGE_BYTES_MAX,
 } from '../../../protocol/core/link/limits.ts'
-import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
+import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-sequence.ts'
 import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { seeded } from '../../support/seeded-random.ts'
@@ -28,9 +28,11 @@ const SIXTY_FOURTH_BYTES = 32 * KIB - LINK_OVERHEAD_BYTES
 const numbers = (length: number) => Array.from({ length }, (_, index) => index)
 const idOf = ({ data }: Delivery) => new DataView(data.buffer, data.byteOffset).getUint32(0)
 
+const MESSAGES = { lane: 'messages', priority: 'normal' } as const
+
 const data = new Uint8Array(FRAGMENT_BYTES_MAX)
 const fragment = (number: number, place: PartOf<'fragment'>['place'], base = 0) =>
-  ({ kind: 'fragment', lane: 'messages', base, number, priority: 'normal', place, data }) as const
+  ({ kind: 'fragment', ...MESSAGES, base, number, place, data }) as const
 
 /** Side `a` sends numbered messages to side `b`. */
 class Pair extends World {
@@ -66,14 +68,14 @@ class Pair extends World {
     const settle = (outcome: Outcome) => {
       this.outcomes[id] ??= outcome
     }
-    const message = { lane: 'messages', priority: 'normal', ...options, data, settle } as const
+    const message = { ...MESSAGES, ...options, data, settle } as const
     this.messages.push(message)
     this.dispatch(this.a, { kind: 'send', message })
   }
 
-  rejects({ lane, number, data }: Delivery): void {
-    this.dispatch(this.b, { kind: 'verdict', lane, number, rejection: 'invalid' })
-    this.dispatch(this.b, { kind: 'read', lane, bytes: data.length })
+  rejects({ sequence, number, data }: Delivery): void {
+    this.dispatch(this.b, { kind: 'verdict', sequence, number, rejection: 'invalid' })
+    this.dispatch(this.b, { kind: 'read', sequence, bytes: data.length })
   }
 
   /** Gives a side a part that its honest peer has not sent. Returns the packet. */
@@ -157,8 +159,10 @@ function checkSchedule(pair: Pair, steps: readonly Step[]): void {
   }
 
   // These tell the receiver to forget the fragments of an ended link.
-  pair.send(4, { lane: 'messages' })
-  pair.send(4, { lane: 'streams' })
+  for (const priority of PRIORITIES) {
+    pair.send(4, { lane: 'messages', priority })
+    pair.send(4, { lane: 'streams', priority })
+  }
 
   pair.conditions = { relay: GOOD_PATH, direct: GOOD_PATH }
   pair.opens('relay')
@@ -167,7 +171,7 @@ function checkSchedule(pair: Pair, steps: readonly Step[]): void {
   const lastOfSequence = new Map<string, number>()
   for (const delivery of pair.deliveries) {
     const id = idOf(delivery)
-    const sequence = `${delivery.lane} ${pair.messages[id]!.priority}`
+    const sequence = `${delivery.sequence.lane} ${pair.messages[id]!.priority}`
     expect(id).toBeGreaterThan(lastOfSequence.get(sequence) ?? -1)
     expect(Buffer.compare(delivery.data, pair.messages[id]!.data)).toBe(0)
     lastOfSequence.set(sequence, id)
@@ -319,10 +323,26 @@ describe('a receiver that is merely slow', () => {
     expect(probes()).toBeLessThan(12)
   })
 
+  it('stops only the priority whose verdicts it holds back', () => {
+    const pair = new Pair()
+    const accept = pair.decide
+    pair.decide = (delivery) =>
+      delivery.sequence.priority === 'low' ? undefined : accept(delivery)
+
+    const sendMany = (priority: Priority) =>
+      numbers(200).map(() => pair.send(32 * KIB, { priority }))
+    sendMany('low')
+    pair.after(MINUTE_MS)
+
+    sendMany('normal')
+    pair.after(MINUTE_MS)
+    expect(pair.outcomes.slice(200)).toEqual(Array(200).fill('relay'))
+  })
+
   it('stops only that lane at its window, which reopens even if that news is lost', () => {
     const pair = new Pair()
-    pair.decide = ({ lane, number }) =>
-      pair.dispatch(pair.b, { kind: 'verdict', lane, number, rejection: undefined })
+    pair.decide = ({ sequence, number }) =>
+      pair.dispatch(pair.b, { kind: 'verdict', sequence, number, rejection: undefined })
 
     for (const _ of numbers(60)) {
       pair.send(50_000)
@@ -360,8 +380,8 @@ describe('an acknowledgement', () => {
 
   it('is sent when more than a quarter of the window has reopened', () => {
     const pair = new Pair()
-    pair.decide = ({ lane, number }) =>
-      pair.dispatch(pair.b, { kind: 'verdict', lane, number, rejection: undefined })
+    pair.decide = ({ sequence, number }) =>
+      pair.dispatch(pair.b, { kind: 'verdict', sequence, number, rejection: undefined })
 
     for (const _ of numbers(65)) {
       pair.send(SIXTY_FOURTH_BYTES)
@@ -372,7 +392,7 @@ describe('an acknowledgement', () => {
     pair.acks.length = 0
 
     const counts = numbers(17).map(() => {
-      pair.dispatch(pair.b, { kind: 'read', lane: 'messages', bytes: SIXTY_FOURTH_BYTES })
+      pair.dispatch(pair.b, { kind: 'read', sequence: MESSAGES, bytes: SIXTY_FOURTH_BYTES })
       return pair.acks.length
     })
     expect(counts).toEqual([...Array(16).fill(0), 1])
@@ -479,7 +499,7 @@ describe('a hostile endpoint', () => {
     const base = 10
     const end = base + LINK_WINDOW_FRAGMENTS
 
-    pair.forge({ kind: 'probe', lane: 'messages', base, token: 1 })
+    pair.forge({ kind: 'probe', ...MESSAGES, base, token: 1 })
     pair.forge({ ...fragment(end - 1, 'only'), data: NO_BYTES })
     expect(pair.b.drops).toEqual([])
 
@@ -487,16 +507,17 @@ describe('a hostile endpoint', () => {
     expect(pair.b.drops).toEqual(['over-window'])
   })
 
-  it('cannot make us keep more unread messages by moving its base', () => {
+  it('cannot make us keep more unread messages by moving its base, or by using all priorities', () => {
     const pair = new Pair()
     pair.decide = () => {}
 
     for (const number of numbers(400)) {
-      pair.forge(fragment(2 * number, 'only', 2 * number))
+      const priority = PRIORITIES[number % PRIORITIES.length]!
+      pair.forge({ ...fragment(2 * number, 'only', 2 * number), priority })
     }
 
     const unreadBytes = (pair.deliveries.length - 1) * data.length
-    expect(unreadBytes).toBeLessThan(WRAPPED_MESSAGE_BYTES_MAX + 2 * LINK_WINDOW_BYTES)
+    expect(unreadBytes).toBeLessThan(WRAPPED_MESSAGE_BYTES_MAX + 4 * LINK_WINDOW_BYTES)
   })
 
   it('cannot deliver a message that is too large, or that lacks its beginning', () => {
@@ -531,7 +552,7 @@ describe('a hostile endpoint', () => {
     const first = pair.fragments[0]!.number
     for (const unsettled of [first + 1_000, first]) {
       const ack = { missing: unsettled, unsettled, windowBytes: 2 ** 31, token: 0, rejected: [] }
-      pair.forge({ kind: 'ack', lane: 'streams', ...ack }, pair.a)
+      pair.forge({ kind: 'ack', lane: 'streams', priority: 'normal', ...ack }, pair.a)
     }
 
     expect(pair.outcomes).toEqual([undefined])

@@ -95,9 +95,9 @@ export class World {
     this.#start(side)
   }
 
-  accepts(side: Side, { lane, number, data }: Delivery): void {
-    this.dispatch(side, { kind: 'verdict', lane, number, rejection: undefined })
-    this.dispatch(side, { kind: 'read', lane, bytes: data.length })
+  accepts(side: Side, { sequence, number, data }: Delivery): void {
+    this.dispatch(side, { kind: 'verdict', sequence, number, rejection: undefined })
+    this.dispatch(side, { kind: 'read', sequence, bytes: data.length })
   }
 
   /** Handles an input as the host does: then those that its effects cause, and then a flush. */

@@ -3,7 +3,7 @@
 // buffers more than one window.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import type { Outcome } from '../../../protocol/core/link/outgoing-lane.ts'
+import type { Outcome } from '../../../protocol/core/link/outgoing-sequence.ts'
 import {
   LANE_UNACKNOWLEDGED_BYTES_MAX,
   STREAMS_MESSAGE_BYTES_MAX,

@@ -93,10 +93,10 @@ export class LinkedPair {
       } else if (effect.kind === 'deliverDatagram') {
         this.datagrams++
       } else if (effect.kind === 'deliver') {
-        const { lane, number, data, via } = effect
+        const { sequence, number, data, via } = effect
         this.delivered.push(via)
-        this.dispatch(end, { kind: 'verdict', lane, number, rejection: undefined })
-        this.dispatch(end, { kind: 'read', lane, bytes: data.length })
+        this.dispatch(end, { kind: 'verdict', sequence, number, rejection: undefined })
+        this.dispatch(end, { kind: 'read', sequence, bytes: data.length })
       }
     }
   }

@@ -64,24 +64,51 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#queues[priority].push(item)
   }
 
-  /** Returns the item whose turn it is, without removing it. */
-  first(): T | undefined {
-    const priority = this.#findCheapest()
-    return priority && this.#queues[priority].at(0)
-  }
+  /**
+   * Returns the item whose turn it is, without removing it. A priority whose first item is not ready
+   * misses its turn, and cannot make up for that later.
+   */
+  first(isReady?: (item: T) => boolean): T | undefined {
+    let first: T | undefined
 
-  /** Removes the first item. Pass its size to share bytes among the priorities, and not turns. */
-  shift(size = 1): T | undefined {
-    const priority = this.#findCheapest()
-    if (priority === undefined) {
-      return undefined
+    for (const priority of PRIORITIES) {
+      const item = this.#queues[priority].at(0)
+      const cost = this.#totalCost[priority]
+
+      // A tie goes to the higher priority.
+      if (item === undefined || isReady?.(item) === false) {
+        this.#totalCost[priority] = Math.max(cost, this.#lastServedCost)
+      } else if (first === undefined || cost < this.#totalCost[first.priority]) {
+        first = item
+      }
     }
 
-    this.charge(priority, size)
-    return this.#queues[priority].shift()
+    return first
   }
 
-  /** Accounts for serving a part of the first item, after which it may be another one's turn. */
+  /** Removes the item whose turn it is. */
+  shift(): T | undefined {
+    const item = this.first()
+    if (item !== undefined) {
+      this.remove(item)
+      this.charge(item.priority, 1)
+    }
+
+    return item
+  }
+
+  /** Removes an item without using up a turn. */
+  remove(item: T): void {
+    const queue = this.#queues[item.priority]
+
+    if (queue.at(0) === item) {
+      queue.shift()
+    } else {
+      queue.retain((other) => other !== item)
+    }
+  }
+
+  /** Accounts for serving this much of the first item, after which it may be another one's turn. */
   charge(priority: Priority, size: number): void {
     // Each step down in priority multiplies the cost by `ratio`.
     const ratio = this.#settings?.priorityRatio ?? DEFAULT_RATIO
@@ -107,23 +134,5 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     for (const priority of PRIORITIES) {
       yield* this.#queues[priority]
     }
-  }
-
-  /**
-   * Returns the non-empty priority with the lowest total cost. A tie goes to the higher priority.
-   */
-  #findCheapest(): Priority | undefined {
-    let cheapest: Priority | undefined
-    for (const priority of PRIORITIES) {
-      if (this.#queues[priority].length === 0) {
-        continue
-      }
-
-      if (cheapest === undefined || this.#totalCost[priority] < this.#totalCost[cheapest]) {
-        cheapest = priority
-      }
-    }
-
-    return cheapest
   }
 }

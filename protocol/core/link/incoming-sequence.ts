@@ -1,13 +1,13 @@
-// The receiving half of a lane. It puts fragments in order, drops repeats, and joins them into
-// messages, one of each priority at a time. A message is acknowledged only once it is settled. It
-// counts against the sender's window until it has been read.
+// The receiving half of a sequence. It puts fragments in order, drops repeats, and joins them into
+// messages. A message is acknowledged only once it is settled. It counts against the sender's
+// window until it has been read.
 
-import type { Priority } from '../base/containers/priority-queue.ts'
+import { PRIORITIES } from '../base/containers/priority-queue.ts'
 import { concat } from '../base/formats/bytes.ts'
 import type { PathName } from '../base/traffic.ts'
 import { KIB } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
-import type { Lane, PartOf } from './frames.ts'
+import type { PartOf, SequenceName } from './frames.ts'
 import {
   BUSY_BYTES,
   LINK_OVERHEAD_BYTES,
@@ -17,10 +17,10 @@ import {
 } from './limits.ts'
 
 /**
- * An honest sender stops when the window closes, but may just have finished a large message. If it
- * has finished several at once, it has to repeat what we drop.
+ * This is for a whole lane. An honest sender stops when its windows close, but may just have
+ * finished a large message. If it has finished several at once, it has to repeat what we drop.
  */
-const UNREAD_BYTES_MAX = WRAPPED_MESSAGE_BYTES_MAX + 2 * LINK_WINDOW_BYTES
+const LANE_UNREAD_BYTES_MAX = WRAPPED_MESSAGE_BYTES_MAX + PRIORITIES.length * LINK_WINDOW_BYTES
 
 /** A shorter fragment counts this much towards its message's size, so that none is free. */
 const PIECE_BYTES_MIN = KIB
@@ -31,8 +31,9 @@ export interface IncomingMessage {
   readonly data: Uint8Array
 }
 
-export class IncomingLane {
-  readonly #lane: Lane
+export class IncomingSequence {
+  readonly name: SequenceName
+  unreadBytes = 0
 
   /** The first fragment that has not arrived. */
   #missing = 0
@@ -41,12 +42,11 @@ export class IncomingLane {
   readonly #early = new Map<number, PartOf<'fragment'>>()
   #earlyBytes = 0
 
-  /** The fragments of each priority's incomplete message, unless we lack its beginning. */
-  readonly #incomplete = new Map<Priority, { readonly pieces: Uint8Array[]; bytes: number }>()
+  /** The fragments of the incomplete message, unless we lack its beginning. */
+  #incomplete: { readonly pieces: Uint8Array[]; bytes: number } | undefined
 
   /** The messages that have not been accepted, ordered by number. */
   readonly #unaccepted = new Map<number, Rejection | 'undecided'>()
-  #unreadBytes = 0
 
   /** Acknowledgements go back the way that the sender has last used. */
   via: PathName = 'relay'
@@ -58,17 +58,21 @@ export class IncomingLane {
   #unreportedBytes = 0
   #lastAck = { unsettled: 0, windowBytes: LINK_WINDOW_BYTES }
 
-  constructor(lane: Lane) {
-    this.#lane = lane
+  constructor(name: SequenceName) {
+    this.name = name
   }
 
   /** What `dropFragments` would free. */
   get fragmentBytes(): number {
-    return [...this.#incomplete.values()].reduce((sum, { bytes }) => sum + bytes, this.#earlyBytes)
+    return (this.#incomplete?.bytes ?? 0) + this.#earlyBytes
   }
 
   /** Returns the messages that are complete now, or undefined if the sender ignores its window. */
-  receive(part: PartOf<'fragment' | 'probe'>, via: PathName): IncomingMessage[] | undefined {
+  receive(
+    part: PartOf<'fragment' | 'probe'>,
+    via: PathName,
+    laneUnreadBytes: number,
+  ): IncomingMessage[] | undefined {
     this.via = via
     this.#skipTo(part.base)
 
@@ -76,7 +80,7 @@ export class IncomingLane {
       this.#token = part.token
     } else if (part.number < this.#missing) {
       this.#token ??= 0 // Our acknowledgement may have been lost.
-    } else if (!this.#hasRoomFor(part)) {
+    } else if (laneUnreadBytes > LANE_UNREAD_BYTES_MAX || !this.#hasRoomFor(part)) {
       return undefined
     } else if (!this.#early.has(part.number)) {
       // A view would keep its whole packet in memory for as long as it waits.
@@ -120,7 +124,7 @@ export class IncomingLane {
 
   /** The receiver has read a message of this size, so the sender may send that much more. */
   release(bytes: number): void {
-    this.#unreadBytes -= bytes + LINK_OVERHEAD_BYTES
+    this.unreadBytes -= bytes + LINK_OVERHEAD_BYTES
   }
 
   /** Returns an acknowledgement if the sender has asked for one, or if it lets the sender go on. */
@@ -137,12 +141,12 @@ export class IncomingLane {
       rejected.push({ number, reason })
     }
 
-    const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.#unreadBytes)
+    const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.unreadBytes)
     const last = this.#lastAck
     const hasReopened = windowBytes > last.windowBytes + LINK_WINDOW_BYTES / 4
     const delayedBelow = isDelayOver ? 0 : this.#mayWaitBelow
     const hasSettledMore = unsettled > Math.max(last.unsettled, this.#base, delayedBelow)
-    const holdsUpSender = this.#lane !== 'streams' && this.#unreportedBytes >= BUSY_BYTES
+    const holdsUpSender = this.name.lane !== 'streams' && this.#unreportedBytes >= BUSY_BYTES
     if (this.#token === undefined && !hasSettledMore && !hasReopened && !holdsUpSender) {
       return undefined
     }
@@ -153,7 +157,7 @@ export class IncomingLane {
     this.#lastAck = { unsettled, windowBytes }
 
     const missing = this.#missing
-    return { kind: 'ack', lane: this.#lane, missing, unsettled, windowBytes, token, rejected }
+    return { kind: 'ack', ...this.name, missing, unsettled, windowBytes, token, rejected }
   }
 
   /**
@@ -162,7 +166,7 @@ export class IncomingLane {
   dropFragments(): void {
     this.#early.clear()
     this.#earlyBytes = 0
-    this.#incomplete.clear()
+    this.#incomplete = undefined
   }
 
   /** Forgets what the sender no longer cares about, and stops waiting for what it has given up. */
@@ -191,7 +195,6 @@ export class IncomingLane {
 
     return (
       number < this.#base + LINK_WINDOW_FRAGMENTS &&
-      this.#unreadBytes <= UNREAD_BYTES_MAX &&
       (!isEarly || this.#earlyBytes + data.length <= LINK_WINDOW_BYTES)
     )
   }
@@ -210,15 +213,15 @@ export class IncomingLane {
 
   /** Adds a fragment to its message, and that to `messages` if this completes it. */
   #append(fragment: PartOf<'fragment'>, messages: IncomingMessage[]): void {
-    const { number, priority, place, data } = fragment
+    const { number, place, data } = fragment
 
-    // If the previous message of this priority is incomplete, its sender has given it up.
+    // If the previous message is incomplete, its sender has given it up.
     if (place === 'first' || place === 'only') {
-      this.#incomplete.set(priority, { pieces: [], bytes: 0 })
+      this.#incomplete = { pieces: [], bytes: 0 }
     }
 
     const isLast = place === 'last' || place === 'only'
-    const message = this.#incomplete.get(priority)
+    const message = this.#incomplete
 
     if (message !== undefined) {
       message.pieces.push(isLast ? data : data.slice())
@@ -227,7 +230,7 @@ export class IncomingLane {
 
     const isLost = !message || place === 'erased' || message.bytes > WRAPPED_MESSAGE_BYTES_MAX
     if (isLost || isLast) {
-      this.#incomplete.delete(priority)
+      this.#incomplete = undefined
     }
 
     if (!isLast) {
@@ -240,8 +243,8 @@ export class IncomingLane {
     }
 
     // Streams copy their data out of a message at once, so theirs may be a view of its packet.
-    const whole = this.#lane === 'streams' && place === 'only' ? data : concat(message.pieces)
-    this.#unreadBytes += whole.length + LINK_OVERHEAD_BYTES
+    const whole = this.name.lane === 'streams' && place === 'only' ? data : concat(message.pieces)
+    this.unreadBytes += whole.length + LINK_OVERHEAD_BYTES
     this.#unaccepted.set(number, 'undecided')
     messages.push({ number, data: whole })
   }
