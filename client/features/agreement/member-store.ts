@@ -7,10 +7,7 @@
 
 import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import {
-  decodeMessage,
-  encodeMessage,
-} from '../../../protocol/features/agreement/crypto/wire.ts'
+import { decodeMessage, encodeMessage } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { OPEN_PROPOSALS_MAX, VALIDATORS_MAX } from '../../../protocol/features/agreement/limits.ts'
 import type { VotingRecord } from '../../../protocol/features/agreement/member/types.ts'
 import type { Certificate } from '../../../protocol/features/agreement/types.ts'

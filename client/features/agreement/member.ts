@@ -11,10 +11,7 @@
 
 import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import {
-  checkMessage,
-  signBallot,
-} from '../../../protocol/features/agreement/crypto/signatures.ts'
+import { checkMessage, signBallot } from '../../../protocol/features/agreement/crypto/signatures.ts'
 import { encodeMessage, MESSAGE } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../../protocol/features/agreement/limits.ts'
@@ -41,7 +38,10 @@ import { VotingDevice } from './voting-device.ts'
 
 /** What the member passes on to its owner. */
 export type MemberReport =
-  | Exclude<MemberEffect, { kind: 'send' | 'vote' | 'saveRecord' | 'saveRefusal' | 'saveDecisions' }>
+  | Exclude<
+      MemberEffect,
+      { kind: 'send' | 'vote' | 'saveRecord' | 'saveRefusal' | 'saveDecisions' }
+    >
   /**
    * The edge has answered our request for decisions. We are caught up if it has no further ones.
    */
@@ -183,7 +183,9 @@ export class RunningMember {
       return
     }
 
-    const message = await checkMessage(this.#host.suite, this.ledger, bytes, (number) => this.#machine.findPageEpoch(from, number))
+    const message = await checkMessage(this.#host.suite, this.ledger, bytes, (number) =>
+      this.#machine.findPageEpoch(from, number),
+    )
 
     // Votes on an earlier or later decision are normal, so they do not count as drops.
     if (message === 'other-decision') {

@@ -3,10 +3,7 @@
 import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import {
-  signBallot,
-  signProposal,
-} from '../../../protocol/features/agreement/crypto/signatures.ts'
+import { signBallot, signProposal } from '../../../protocol/features/agreement/crypto/signatures.ts'
 import { StateTree } from '../../../protocol/features/agreement/crypto/state-tree.ts'
 import type { Draft } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'

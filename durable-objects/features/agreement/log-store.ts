@@ -13,7 +13,11 @@
 
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
-import { type DecisionRows, EMPTY_HISTORY, type HistorySummary } from '../../../protocol/features/agreement/history.ts'
+import {
+  type DecisionRows,
+  EMPTY_HISTORY,
+  type HistorySummary,
+} from '../../../protocol/features/agreement/history.ts'
 import {
   Ledger,
   type LedgerEntries,

@@ -27,11 +27,7 @@ import { foundingEdgeId } from '../../../protocol/features/agreement/epoch.ts'
 import { HISTORY_LIMITS, History } from '../../../protocol/features/agreement/history.ts'
 import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { type LogEffect, LogMachine } from '../../../protocol/features/agreement/log/machine.ts'
-import type {
-  Ballot,
-  Message,
-  SignedProposal,
-} from '../../../protocol/features/agreement/types.ts'
+import type { Ballot, Message, SignedProposal } from '../../../protocol/features/agreement/types.ts'
 import { suite } from '../../core/native-suite.ts'
 import { EdgeSigner } from './edge-signer.ts'
 import type { LogStore } from './log-store.ts'
@@ -144,7 +140,9 @@ export class StoredLog {
     charge: Charge,
   ): Promise<FrameOutcome> {
     const machine = this.#foundedMachine
-    const message = await checkMessage(suite, machine.ledger, bytes, (number) => machine.snapshots.findEpoch(from, number))
+    const message = await checkMessage(suite, machine.ledger, bytes, (number) =>
+      machine.snapshots.findEpoch(from, number),
+    )
     if (message === 'malformed' || message === 'forged') {
       return { kind: 'invalid' }
     }

@@ -25,6 +25,8 @@ export function costOfFounding(frameBytes: number): Cost {
  * vote and deleted after it.
  */
 const DECISION_ROWS = 16
+/** A decision in a snapshot has no vote at the edge, and so writes fewer. */
+const SNAPSHOT_DECISION_ROWS = 7
 /** A decided value is stored twice: in the log, and as the current value of its key. */
 const COPIES_OF_VALUE = 2
 
@@ -51,7 +53,7 @@ export function costOfMessage(
 
   // The same, for several decisions. They are stored only with the snapshot's last page.
   if (message.kind === 'snapshot') {
-    return { rows: DECISION_ROWS * message.decisions.length, bytes: storedBytes }
+    return { rows: SNAPSHOT_DECISION_ROWS * message.decisions.length, bytes: storedBytes }
   }
 
   return undefined

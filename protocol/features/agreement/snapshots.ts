@@ -118,7 +118,8 @@ export class Snapshots {
    * who do not vote lose theirs first.
    */
   #enforceLimit(): void {
-    const rank = (sender: string) => Number(sender === EDGE || this.#ledger.epoch.isValidator(sender))
+    const rank = (sender: string) =>
+      Number(sender === EDGE || this.#ledger.epoch.isValidator(sender))
     const downloads = [...this.#downloads].sort(
       ([a, first], [b, second]) => rank(b) - rank(a) || first.bytes - second.bytes,
     )

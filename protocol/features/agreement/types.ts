@@ -141,7 +141,15 @@ interface Answer {
   readonly isApproved: boolean
 }
 
-export type Message = Vote | Certificate | Status | ProposalMessage | SyncRequest | Head | Answer | SnapshotPage
+export type Message =
+  | Vote
+  | Certificate
+  | Status
+  | ProposalMessage
+  | SyncRequest
+  | Head
+  | Answer
+  | SnapshotPage
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

@@ -32,7 +32,12 @@ function measureMemory(): number {
 }
 
 /** `valueBytes` is the size of the decisions for the keys that the application and the DAG use. */
-function judge(early: Sizes, late: Sizes, newcomerBytes: number, valueBytes: number): LongRunResult {
+function judge(
+  early: Sizes,
+  late: Sizes,
+  newcomerBytes: number,
+  valueBytes: number,
+): LongRunResult {
   const faults: string[] = []
   const counts: Record<string, unknown> = { newcomerBytes, valueBytes }
 

@@ -4,10 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import {
-  type AgreementOptions,
-  openAgreement,
-} from '../../../client/features/agreement/index.ts'
+import { type AgreementOptions, openAgreement } from '../../../client/features/agreement/index.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { getLinks } from '../../../client/host/index.ts'
 import { RECENT_DECISIONS } from '../../../protocol/features/agreement/limits.ts'

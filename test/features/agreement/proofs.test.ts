@@ -16,7 +16,11 @@ import {
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
 import { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { VALIDATORS_MAX } from '../../../protocol/features/agreement/limits.ts'
-import { type Message, NO_STATE, type VoteSignature } from '../../../protocol/features/agreement/types.ts'
+import {
+  type Message,
+  NO_STATE,
+  type VoteSignature,
+} from '../../../protocol/features/agreement/types.ts'
 import { Random } from '../../sim/random.ts'
 import {
   certify,
@@ -174,9 +178,7 @@ it('round-trips every kind of message, and never throws for truncated or modifie
 
     for (let tries = 0; tries < 20; tries++) {
       await check(bytes.subarray(0, random.below(bytes.length)))
-      const changed = await check(
-        withChangedBit(bytes, 8 + random.below(bytes.length * 8 - 8)),
-      )
+      const changed = await check(withChangedBit(bytes, 8 + random.below(bytes.length * 8 - 8)))
 
       if (bytes.length > 1_000) {
         expect(changed).toBeTypeOf('string')
@@ -186,7 +188,12 @@ it('round-trips every kind of message, and never throws for truncated or modifie
 })
 
 it('verifies each decision of a snapshot against the members of its time', async () => {
-  const list = await realProposal(founding.id, { ...proposal, proposer: 'ada', key: 'members', value: ['eve'] })
+  const list = await realProposal(founding.id, {
+    ...proposal,
+    proposer: 'ada',
+    key: 'members',
+    value: ['eve'],
+  })
   const change = await certify(epoch, { ...COMMIT, number: 5 }, list, [ada, bob, cy])
   const later = { ...COMMIT, number: 9 }
   const byNewMembers = await certify(new Epoch(list), later, proposal, [eve])

@@ -2,6 +2,7 @@
 // client and the edge are the real ones, with their default limits.
 
 import { expect, it } from 'vitest'
+import { certificateBytes } from '../../../protocol/features/agreement/history.ts'
 import { RECENT_DECISIONS } from '../../../protocol/features/agreement/limits.ts'
 import type { Certificate } from '../../../protocol/features/agreement/types.ts'
 import { errorCode, HOUR, MINUTE, SECOND } from '../../sim/clients/team.ts'
@@ -108,6 +109,12 @@ it('lets the members bring an edge up to date from a backup that is older than a
   const newcomer = await board.admitNewcomer('eve')
   expect(idsIn(newcomer)).toEqual(idsIn(ada))
   expect(newcomer.agreement.get('extra 59')?.value).toBe(59)
+
+  // The edge's limit counts only what it still keeps.
+  const rows = readRows(board)
+  const kept = [...rows].filter(([key]) => key.startsWith('decision/'))
+  const bytes = kept.reduce((sum, [, row]) => sum + certificateBytes(row as Certificate), 0)
+  expect([kept.length < RECENT_DECISIONS, rows.get('history')]).toMatchObject([true, { bytes }])
 })
 
 it('refuses a state in which the edge has left out a key, or has an older or invented value', async () => {

@@ -39,11 +39,14 @@ it.each([
 })
 
 // With these seeds, the edge's round fails, and competing proposals arrive during the later ones.
-it.each([1, 4, 6])('lets twenty starved voters finish a round of their own within 41 MB, with seed %i', (seed) => {
-  const world = new TrafficWorld({ members: 20, seed, ...STARVED })
-  expect(world.measure(20)).toBeLessThanOrEqual(41_000_000)
-  expect(world.agreement.decisions.some(({ round }) => round > 0)).toBe(true)
-})
+it.each([1, 4, 6])(
+  'lets twenty starved voters finish a round of their own within 41 MB, with seed %i',
+  (seed) => {
+    const world = new TrafficWorld({ members: 20, seed, ...STARVED })
+    expect(world.measure(20)).toBeLessThanOrEqual(41_000_000)
+    expect(world.agreement.decisions.some(({ round }) => round > 0)).toBe(true)
+  },
+)
 
 it('costs each member the same with 25, 50 and 100 members, if seven of them are validators', () => {
   for (const members of [25, 50, 100]) {

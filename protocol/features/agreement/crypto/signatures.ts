@@ -190,7 +190,12 @@ async function areCertified(
 }
 
 /** Checks the signatures that a message of this kind must carry. */
-async function isAuthentic(crypto: Crypto, ledger: Ledger, epoch: Epoch, message: Message): Promise<boolean> {
+async function isAuthentic(
+  crypto: Crypto,
+  ledger: Ledger,
+  epoch: Epoch,
+  message: Message,
+): Promise<boolean> {
   switch (message.kind) {
     case 'proposal': {
       // Two peers may try to found the agreement at once. The loser's founding proposal does not

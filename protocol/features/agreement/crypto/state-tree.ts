@@ -51,7 +51,12 @@ const digitOf = (number: number, depth: number) => Math.floor(number / CHILDREN 
 const hashText = (text: string) => toBase64url(sha256(utf8(text)))
 
 /** Returns a tree that has `leaf` at this number. It shares all other paths with the old tree. */
-function replaceLeaf(tree: Subtree, number: number, leaf: Leaf | undefined, depth: number): Subtree {
+function replaceLeaf(
+  tree: Subtree,
+  number: number,
+  leaf: Leaf | undefined,
+  depth: number,
+): Subtree {
   if (tree === undefined || (isLeaf(tree) && tree.number === number)) {
     return leaf
   }

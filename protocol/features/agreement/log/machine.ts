@@ -108,7 +108,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     const page = this.history.answer(request)
     const last = page.at(-1)
     const nextNumber = last === undefined ? request.number : last.number + 1
-    const isUpToDate = last?.kind === 'snapshot' ? last.isLast : nextNumber === this.ledger.nextNumber
+    const isUpToDate =
+      last?.kind === 'snapshot' ? last.isLast : nextNumber === this.ledger.nextNumber
 
     // A peer follows each page that it uploads with a `sync`, so we ask for the next page here.
     const ownRequest = this.snapshots.nextRequest(peer)
@@ -196,7 +197,13 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
 
     const number = this.ledger.nextNumber
-    const ballot = { phase: 'offer', number, round: EDGE_ROUND, state: NO_STATE, proposal: proposal.id } as const
+    const ballot = {
+      phase: 'offer',
+      number,
+      round: EDGE_ROUND,
+      state: NO_STATE,
+      proposal: proposal.id,
+    } as const
     this.#offerRecord = { ballot, failed: [...this.#failedProposals] }
     this.#tally = new Tally()
     this.#effects.push(

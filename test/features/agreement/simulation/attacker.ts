@@ -182,7 +182,10 @@ export class Attacker implements Adversary {
       }
 
       const { round } = message
-      const state = world.random.chance(0.1) && !attack.isOver ? NO_STATE : world.digestAfter(number, message.proposal)
+      const state =
+        world.random.chance(0.1) && !attack.isOver
+          ? NO_STATE
+          : world.digestAfter(number, message.proposal)
       world.send(
         to.id,
         from,
@@ -261,7 +264,15 @@ export class Attacker implements Adversary {
       ...world.hostile.map(({ id }) => voteOf(id, ballot)),
       ...honest.slice(0, missing),
     ]
-    const certificate: Certificate = { kind: 'certificate', phase, number, round, state, proposal, votes }
+    const certificate: Certificate = {
+      kind: 'certificate',
+      phase,
+      number,
+      round,
+      state,
+      proposal,
+      votes,
+    }
     const from = world.hostile[0]?.id ?? EDGE
 
     if (isOver) {

@@ -60,11 +60,17 @@ export function countWrongStates({ honest, log, decisions }: World): number {
       proposal.key === 'members' ? number : proposal.key
     const newest = new Map(certificates.map((each) => [slotOf(each), each]))
 
-    return [...newest.values()].map(({ number, proposal }) => `${number} ${proposal.id}`).sort().join()
+    return [...newest.values()]
+      .map(({ number, proposal }) => `${number} ${proposal.id}`)
+      .sort()
+      .join()
   }
 
   const isWrong = (history: History) =>
-    describeState(history.decisions) !== describeState(decisions.slice(0, history.ledger.lastNumber))
+    describeState(history.decisions) !==
+    describeState(decisions.slice(0, history.ledger.lastNumber))
 
-  return [log, ...honest.flatMap(({ machine }) => machine ?? [])].filter(({ history }) => isWrong(history)).length
+  return [log, ...honest.flatMap(({ machine }) => machine ?? [])].filter(({ history }) =>
+    isWrong(history),
+  ).length
 }

@@ -8,10 +8,7 @@
 import { NEVER, NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { Epoch, ORIGINAL_DEVICE } from '../../../../protocol/features/agreement/epoch.ts'
 import { History, type HistoryLimits } from '../../../../protocol/features/agreement/history.ts'
-import {
-  isHousekeepingKey,
-  withdrawalKey,
-} from '../../../../protocol/features/agreement/keys.ts'
+import { isHousekeepingKey, withdrawalKey } from '../../../../protocol/features/agreement/keys.ts'
 import { Ledger } from '../../../../protocol/features/agreement/ledger.ts'
 import { LogMachine } from '../../../../protocol/features/agreement/log/machine.ts'
 import { MemberMachine } from '../../../../protocol/features/agreement/member/machine.ts'
