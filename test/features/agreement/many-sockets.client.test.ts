@@ -125,7 +125,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
 
   // All peers request the certificate again at once, as they would after a restart.
   for (const socket of sockets) {
-    socket.send(encodeMessage({ kind: 'sync', number: 1, acceptsCheckpoint: false }))
+    socket.send(encodeMessage({ kind: 'sync', number: 1, continuesSnapshot: false }))
   }
 
   await expect
