@@ -8,6 +8,7 @@ import { broadcastIdle, broadcastLoad } from './broadcast.ts'
 import { laptop, localNetwork, script, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
+import { dags } from './dag.ts'
 import { dhtEdge, dhtVisit } from './dht.ts'
 import { reopening, typing } from './documents.ts'
 import { distantChat, distantFile, lossyFile, nearbyFile } from './file.ts'
@@ -62,6 +63,7 @@ const ALL: readonly Benchmark[] = [
   joinNewRoom,
   joinNewVisitor,
   ...scaling,
+  ...dags,
   training,
   ...compute,
   relayLowLoad,

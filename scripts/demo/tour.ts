@@ -10,6 +10,8 @@ import {
   type NetworkState,
   openNetworkState,
   verifyVertex,
+  type FinalVertex,
+  type TopologyChange,
 } from '../../client/features/dag/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Tier } from '../../dashboard/tour/state.ts'
@@ -188,6 +190,13 @@ const mail: Step = {
   },
 }
 
+function recordFinalVertices(state: NetworkState): FinalVertex<TopologyChange>[] {
+  const vertices: FinalVertex<TopologyChange>[] = []
+  state.on('final', (vertex) => vertices.push(vertex))
+
+  return vertices
+}
+
 const dag: Step = {
   title: 'The DAG finalises topology changes',
   story:
@@ -206,9 +215,11 @@ const dag: Step = {
       ),
     )
 
-    const states = await Promise.all(
-      agreements.map((each) => openNetworkState(each, PATIENT).ready),
-    )
+    const states = agreements.map((each) => openNetworkState(each, PATIENT))
+    const finals = new Map(states.map((state) => [state, recordFinalVertices(state)]))
+    const finalsOf = (state: NetworkState) => finals.get(state) ?? []
+    await Promise.all(states.map(({ ready }) => ready))
+
     const linksIn = ({ data }: NetworkState) =>
       sum([...data.values()].map(({ links }) => Object.keys(links).length))
     await narrator.untilAll(
@@ -226,7 +237,7 @@ const dag: Step = {
       (state) => state.data.size === 3 && linksIn(state) === 6,
     )
 
-    const orderOf = (state: NetworkState) => state.history().map(({ id }) => id)
+    const orderOf = (state: NetworkState) => finalsOf(state).map(({ id }) => id)
     await narrator.untilAll(
       'they put all vertices in the same order',
       others,
@@ -234,9 +245,7 @@ const dag: Step = {
     )
 
     const { proof = new Uint8Array() } =
-      witness
-        .history()
-        .findLast(({ value, isAccepted }) => isAccepted && value.type === 'node-left') ?? {}
+      finalsOf(witness).findLast(({ value, isAccepted }) => isAccepted && value.type === 'node-left') ?? {}
     const { isAccepted } = await verifyVertex(proof, agreements[0]?.id ?? '', 'waypost/network')
     narrator.check(
       isAccepted,

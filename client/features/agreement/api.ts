@@ -84,6 +84,11 @@ export interface Agreement<Value = unknown> extends Handle {
   readonly members: readonly PeerId[]
   /** The members who propose and vote. These are all members, unless you have named some. */
   readonly validators: readonly PeerId[]
+  /**
+   * True if the loss of one validator would halt the agreement for good. That is so with up to three
+   * validators, or if bans leave no more than a quorum. It can change with a `decision`.
+   */
+  readonly isFragile: boolean
   /** The validators who cannot be reached at the moment. */
   readonly missing: readonly PeerId[]
   /**
@@ -146,10 +151,10 @@ export interface AgreementEvents<Value = unknown> extends HandleEvents {
    */
   decision(decision: Decision<Value | readonly PeerId[]>): void
   /**
-   * The edge has misbehaved, or its storage for this agreement is full. If the edge put two
-   * different proposals to the same vote, `evidence` holds its two signed messages.
+   * The group has become fragile (`too-few-peers`), or the edge has misbehaved or run out of storage.
+   * Without a listener, this is logged to the console.
    */
-  problem(error: WaypostError, evidence: readonly Uint8Array[]): void
+  problem(error: WaypostError): void
 }
 
 /** A value that a member has proposed for a key. */
@@ -178,10 +183,4 @@ export interface VerifiedDecision<Value = unknown> extends Proposal<Value> {
 export interface Decision<Value = unknown> extends VerifiedDecision<Value> {
   /** A proof that anyone can check offline with `verifyDecision(proof, agreement.id)`. */
   readonly proof: Uint8Array<ArrayBuffer>
-  /**
-   * `proof` includes every change of members since the agreement was founded. If the verifier
-   * already trusts one of those `members` decisions, pass its `id` to get a shorter proof that
-   * starts there. Check it with `verifyDecision(proof, id)`.
-   */
-  proofSince(id: string): Uint8Array<ArrayBuffer>
 }

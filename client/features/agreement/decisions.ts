@@ -23,43 +23,27 @@ export function toDecision(
 ): Decision {
   const { number, proposal } = certificate
 
-  const proofSince = (anchorId: string) => buildProof(founding, history, certificate, anchorId)
-
   return {
     ...toPublicProposal(proposal),
     number,
-    proofSince,
     get proof() {
-      return proofSince(founding.id)
+      return buildProof(founding, history, certificate)
     },
   }
 }
 
 /**
- * Proves a decision to a verifier that trusts only one member list, the *anchor*. The proof
- * includes each later change of members, so that the verifier can follow who was entitled to vote.
+ * Proves a decision to a verifier that trusts only the founding proposal. The proof includes each
+ * change of members, so that the verifier can follow who was entitled to vote.
  */
 function buildProof(
   founding: SignedProposal,
   history: readonly Certificate[],
   certificate: Certificate,
-  anchorId: string,
 ) {
   const memberChanges = history.filter(
     ({ number, proposal }) => number < certificate.number && proposal.key === 'members',
   )
 
-  const anchor = memberChanges.find(({ proposal }) => proposal.id === anchorId)
-  if (anchor !== undefined) {
-    const laterChanges = memberChanges.slice(memberChanges.indexOf(anchor) + 1)
-    return encodeProof(anchor.proposal, [...laterChanges, certificate])
-  }
-
-  if (anchorId === founding.id) {
-    return encodeProof(founding, [...memberChanges, certificate])
-  }
-
-  throw new RangeError(
-    'proofSince: expected the id of the agreement, or of an earlier `members` decision',
-  )
+  return encodeProof(founding, [...memberChanges, certificate])
 }

@@ -3,9 +3,21 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Objection } from '../../../protocol/features/agreement/ledger.ts'
 import type { AnswerCounts } from '../../../protocol/features/agreement/member/answers.ts'
+import type { OpenHandle } from '../../host/index.ts'
+import type { AgreementEvents } from './api.ts'
 
 /** How many peers an error message lists by their ids. */
 const NAMED_PEERS_MAX = 3
+
+/** Emits `problem` on one caller's handle, or logs it if that has no listener. */
+export function reportProblem(handle: OpenHandle<AgreementEvents>, error: WaypostError): void {
+  if (handle.listeners.has('problem')) {
+    handle.resource.emit('problem', error)
+  } else {
+    // biome-ignore lint/suspicious/noConsole: the developer has no other way to see this problem
+    console.warn(`Waypost: ${error.message}. ${error.hint}`)
+  }
+}
 
 /** Explains why the agreement's rules do not allow a proposal for this key. */
 export function objectionError(objection: Objection, key: string): Error {
@@ -72,6 +84,12 @@ export function fullError(): WaypostError {
   const problem = 'the edge has reached its storage limit for this agreement'
   return new WaypostError('too-large', problem, {
     hint: 'Continue in the agreement of a new room. Until then, the validators decide over their own links.',
+  })
+}
+
+export function fragileError(): WaypostError {
+  return new WaypostError('too-few-peers', 'the agreement cannot survive the loss of one voter', {
+    hint: 'One lost device would halt it for good. Call `updateMembers` to name at least four validators, and to remove banned ones.',
   })
 }
 

@@ -26,6 +26,7 @@ import { registerAgreement } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import type { Callers } from './edge-connection.ts'
+import { reportProblem } from './errors.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
 import { createMethods } from './methods.ts'
 import { createRoomScope, joinNetworkScope } from './scope.ts'
@@ -91,7 +92,7 @@ export function openAgreement<Value = unknown>(
     attach: (agreement, ownHandle) => {
       const { emit } = ownHandle.resource
       shared.listeners.add('decision', (decision) => emit('decision', decision))
-      shared.listeners.add('problem', (error, evidence) => emit('problem', error, evidence))
+      shared.listeners.add('problem', (error) => reportProblem(ownHandle, error))
       agreement.addHandle(ownHandle, untypedOptions.approve)
     },
   })
@@ -144,8 +145,7 @@ function shareAgreement(
 }
 
 /**
- * Verifies a decision's proof offline. `id` is the agreement's id, or the id that was passed to
- * `proofSince`.
+ * Verifies a decision's proof offline. `id` is the agreement's id.
  *
  * @throws {WaypostError} `unverified` if the proof is invalid.
  * @example

@@ -49,6 +49,9 @@ export function createMethods(
     get validators() {
       return handle.instance?.methods.validators ?? NOBODY
     },
+    get isFragile() {
+      return handle.instance?.methods.isFragile ?? false
+    },
     get missing() {
       return handle.instance?.methods.missing ?? NOBODY
     },
@@ -90,6 +93,10 @@ export function createSharedMethods(host: FeatureHost, parts: SharedParts): Agre
     },
     get validators() {
       return withoutEdge(ledger.epoch.validators)
+    },
+    get isFragile() {
+      const voters = withoutEdge(ledger.epoch.validators).filter((peer) => !ledger.isBanned(peer))
+      return voters.length > 0 && voters.length <= ledger.epoch.quorum
     },
     get missing() {
       return missingValidators()

@@ -9,7 +9,6 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { encodeMessage } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { kindOfKey } from '../../../protocol/features/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { EDGE, type SignedProposal } from '../../../protocol/features/agreement/types.ts'
@@ -29,7 +28,7 @@ import { Claims } from './claims.ts'
 import { toDecision, toPublicProposal } from './decisions.ts'
 import { isThisDevice } from './device-names.ts'
 import { type Callers, EdgeConnection } from './edge-connection.ts'
-import { conflictingOffersError, fullError, haltedError } from './errors.ts'
+import { conflictingOffersError, fragileError, fullError, haltedError, reportProblem } from './errors.ts'
 import { differentAgreementError, hasExpectedFounders } from './founding.ts'
 import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'
@@ -144,6 +143,20 @@ export class SharedAgreement {
     for (const decision of decisions) {
       handle.resource.emit('decision', decision)
     }
+
+    // The handle hears of this now, and whenever a later decision makes the group fragile again.
+    let wasFragile = false
+    const checkFragility = () => {
+      const { isFragile } = this.methods
+      if (isFragile && !wasFragile) {
+        reportProblem(handle, fragileError())
+      }
+
+      wasFragile = isFragile
+    }
+
+    handle.listeners.add('decision', checkFragility)
+    checkFragility()
   }
 
   #stop(): Promise<void> {
@@ -287,10 +300,8 @@ export class SharedAgreement {
         return
 
       // The edge has put two different proposals to the same vote.
-      case 'conflictingOffers': {
-        const error = conflictingOffersError(report.offers[0].number)
-        return this.#reportProblem(error, report.offers.map(encodeMessage))
-      }
+      case 'conflictingOffers':
+        return this.#reportProblem(conflictingOffersError(report.offers[0].number))
 
       case 'decided': {
         const { certificates } = this.#localMember
@@ -328,8 +339,7 @@ export class SharedAgreement {
     }
   }
 
-  /** `evidence` holds any signed messages that prove the problem. */
-  #reportProblem(error: WaypostError, evidence: readonly Uint8Array[] = []): void {
-    this.#resource.emit('problem', error, evidence)
+  #reportProblem(error: WaypostError): void {
+    this.#resource.emit('problem', error)
   }
 }

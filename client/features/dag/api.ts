@@ -52,29 +52,40 @@ export interface Dag<Value = unknown, Entry = unknown> extends Handle {
    * new map.
    */
   readonly data: ReadonlyMap<string, Entry>
-  /** The number of the newest checkpoint. Each decision makes one. */
-  readonly checkpoint: number
-  /** The number of vertices that this device holds and that are waiting for a decision. */
-  readonly pending: number
   /**
    * Signs a vertex, sends it to the validators at once, and resolves when it is final. You need not
-   * wait before you append the next one.
+   * wait before you append the next one. The promise has the append's `id` at once.
    *
-   * @throws {WaypostError} `declined` if it has lost a conflict, `rejected` if it is invalid, and
-   * `queue-full` if this member has too many pending vertices. After a `timeout`, it may still
-   * become final.
-   * @example
-   * const { proof } = await dag.append({ seat: '12A' })
-   */
-  append(value: Value, options?: CallOptions): Promise<FinalVertex<Value>>
-  /**
-   * Returns the final vertices that have not been pruned yet, in their final order.
+   * After a `timeout`, the vertex may still become final. Call `append` again with its `id` to learn
+   * the outcome. All calls with one id take effect at most once, even across tabs and reloads.
    *
+   * @throws {WaypostError} `declined` if it has lost a conflict, `rejected` if it is invalid,
+   * `queue-full` if this member has too many pending vertices, and `not-found` if the id is so old
+   * that the DAG has forgotten its outcome.
    * @example
-   * for (const { author, value } of dag.history()) console.log(author, value)
+   * const appending = dag.append('12A')
+   * await appending.catch(() => dag.append('12A', { id: appending.id }))
    */
-  history(): FinalVertex<Value>[]
+  append(value: Value, options?: AppendOptions): Promise<AppendResult> & Pick<AppendResult, 'id'>
   readonly on: On<DagEvents<Value>>
+}
+
+/** The options of `dag.append()`. */
+export interface AppendOptions extends CallOptions {
+  /** The id of an earlier append by this member, which this call repeats. Pass the same value. */
+  readonly id?: string
+}
+
+/** An append that is final, and was accepted. */
+export interface AppendResult {
+  readonly id: string
+  /** The checkpoint that made it final. */
+  readonly checkpoint: number
+  /**
+   * A proof for `verifyVertex`. It is undefined if this tab has skipped that checkpoint, has been
+   * reloaded since, or no longer keeps its vertices.
+   */
+  readonly proof: Uint8Array<ArrayBuffer> | undefined
 }
 
 /** The events of a DAG. */
@@ -82,27 +93,23 @@ export interface DagEvents<Value = unknown> extends HandleEvents {
   /**
    * A valid vertex and all its ancestors have arrived. It is not final yet, and validators see
    * pending vertices in different orders. Other members get this event only for their own vertices.
+   * An append that is signed again causes it again.
    */
   vertex(vertex: Vertex<Value>): void
-  /** A vertex has become final. All members get these events in the same order. */
+  /** An append has become final. All members get these events once, and in the same order. */
   final(vertex: FinalVertex<Value>): void
   /**
-   * A decision has made `size` vertices final. If `isSkipped` is true, this client got only the
-   * resulting `data`, and no `final` events.
+   * A decision has made vertices final, and replaced `data`. If `isSkipped` is true, this client got
+   * only the resulting `data`, and no `final` events.
    */
-  checkpoint(checkpoint: {
-    readonly number: number
-    readonly size: number
-    readonly isSkipped: boolean
-  }): void
+  checkpoint(checkpoint: { readonly number: number; readonly isSkipped: boolean }): void
 }
 
 /** One signed change in a DAG. */
 export interface Vertex<Value = unknown> {
+  /** The id of its append. The author chooses it, so another author could use the same one. */
   readonly id: string
   readonly author: PeerId
-  /** The ids of earlier vertices that the author knew of. */
-  readonly parents: readonly string[]
   readonly value: Value
   /** The time on the author's clock, which may be wrong. */
   readonly time: Date

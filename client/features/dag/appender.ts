@@ -1,16 +1,19 @@
-// Implements a DAG's `append`, for shared-dag.ts. It signs the caller's value as a *vertex*, which
-// is one change in the DAG, and keeps the call pending until the members have made it final.
+// Implements a DAG's `append`, for shared-dag.ts. It signs the caller's value as a vertex, and waits
+// until a checkpoint shows its outcome. protocol/features/dag/outcomes.ts explains why an append
+// can be signed again without taking effect twice.
 
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
 import { VALUE_BYTES_MAX } from '../../../protocol/features/dag/limits.ts'
 import type { DagMachine } from '../../../protocol/features/dag/machine.ts'
+import { findOutcome, nextAppendTimeMs } from '../../../protocol/features/dag/outcomes.ts'
 import { type CallOptions, type FeatureHost, within } from '../../host/index.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
-import type { FinalVertex } from './api.ts'
+import type { AppendResult, FinalVertex } from './api.ts'
 import type { ApplicationRules } from './application-rules.ts'
 import { dagError } from './errors.ts'
+import { formatAppendId } from './vertices.ts'
 
 interface TargetDag {
   /** The hash that identifies the DAG. */
@@ -21,17 +24,26 @@ interface TargetDag {
   readonly closed: AbortSignal
   /** Adds a valid vertex to the pool, and sends it to the members who vote. */
   submit(vertex: wire.Vertex): void
+  /** Returns the vertex of one of our final appends, if this tab has its batch. */
+  findFinalVertex(outcome: wire.Outcome): FinalVertex | undefined
+}
+
+interface Call extends PromiseWithResolvers<AppendResult> {
+  readonly appendId: wire.AppendId
+  readonly value: Uint8Array
+  readonly signal: AbortSignal
+  /** The id of the newest vertex for this call. It is undefined while one is being signed. */
+  vertexId?: string | undefined
 }
 
 export class Appender {
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
   readonly #dag: TargetDag
-  /** Keyed by vertex id. */
-  readonly #pendingCalls = new Map<string, PromiseWithResolvers<FinalVertex>>()
+  readonly #calls = new Set<Call>()
   /** We sign one vertex at a time, because each names our previous one as a parent. */
   readonly #signing = new SerialQueue()
-  #lastAppendedId: string | undefined
+  #lastVertexId: string | undefined
 
   constructor(host: FeatureHost, agreement: AgreementAccess, dag: TargetDag) {
     this.#host = host
@@ -39,46 +51,88 @@ export class Appender {
     this.#dag = dag
   }
 
-  /** Resolves once the new vertex is final. */
-  async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
+  nextAppendTimeMs(): number {
+    return nextAppendTimeMs(this.#dag.machine.checkpoint, this.#host.self.id, Date.now())
+  }
+
+  /** Resolves once the append is final, whether through this call or an earlier one. */
+  async append(
+    appendId: wire.AppendId,
+    value: unknown,
+    options: CallOptions,
+  ): Promise<AppendResult> {
     const cbor = encodeCbor([value], 'value')
     if (cbor.length > VALUE_BYTES_MAX) {
       throw dagError('too-large')
     }
 
-    const limits = {
-      ...options,
-      closed: this.#dag.closed,
-      timeoutError: () => dagError('timeout'),
+    const timeoutError = () => dagError('timeout')
+    const limits = { ...options, closed: this.#dag.closed, timeoutError }
+    let call: Call | undefined
+
+    try {
+      return await within('appending', limits, (signal) => {
+        call = { ...Promise.withResolvers<AppendResult>(), appendId, value: cbor, signal }
+        this.#calls.add(call)
+        this.#attempt(call)
+        return call.promise
+      })
+    } finally {
+      this.#calls.delete(call as Call)
     }
-    return within('appending', limits, (signal) => {
-      const call = Promise.withResolvers<FinalVertex>()
-      this.#signing.run(() => this.#signAndSubmit(cbor, call, signal)).catch(call.reject)
-      return call.promise
-    })
   }
 
-  async #signAndSubmit(
-    value: Uint8Array,
-    call: PromiseWithResolvers<FinalVertex>,
-    signal: AbortSignal,
-  ): Promise<void> {
+  /**
+   * Settles the calls that the newest checkpoint decides. A vertex that has left the pool without
+   * an outcome has expired, or has lost an ancestor, so its append gets a new one.
+   */
+  reviewCalls(): void {
+    const { machine } = this.#dag
+
+    for (const call of this.#calls) {
+      const isLost = call.vertexId !== undefined && !machine.pool.pending.has(call.vertexId)
+      if (!this.#settleIfFinal(call) && isLost && !machine.isBehind) {
+        this.#attempt(call)
+      }
+    }
+  }
+
+  #attempt(call: Call): void {
+    call.vertexId = undefined
+    this.#signing.run(() => this.#signAndSubmit(call)).catch(call.reject)
+  }
+
+  async #signAndSubmit(call: Call): Promise<void> {
     const { self, suite } = this.#host
     const { scope, machine, rules } = this.#dag
     const { pool, checkpoint } = machine
+    const { appendId, value, signal } = call
+
+    // This must look at the very checkpoint that the vertex names as `seen`.
+    if (this.#settleIfFinal(call)) {
+      return
+    }
+
+    const isSameAppend = (vertex: wire.Vertex) =>
+      vertex.author === self.id && vertex.appendId.nonce === appendId.nonce
+    call.vertexId = [...pool.pending.values()].find(isSameAppend)?.id
+    if (call.vertexId !== undefined) {
+      return
+    }
+
     const vertex = await wire.signVertex(suite.hash, self.key, {
       scope,
       timeMs: Date.now(),
       seen: checkpoint.number,
-      parents: pool.parentsAfter(this.#lastAppendedId),
+      appendId,
+      parents: pool.parentsAfter(this.#lastVertexId),
       value,
     })
 
-    const members = this.#agreement.members()
     signal.throwIfAborted()
     this.#agreement.assertMaySend()
 
-    if (!members.includes(self.id)) {
+    if (!this.#agreement.members().includes(self.id)) {
       throw dagError('not-allowed')
     }
 
@@ -90,35 +144,34 @@ export class Appender {
       throw dagError('queue-full')
     }
 
-    this.#lastAppendedId = vertex.id
-    this.#pendingCalls.set(vertex.id, call)
+    this.#lastVertexId = vertex.id
+    call.vertexId = vertex.id
     this.#dag.submit(vertex)
   }
 
-  /** Settles the call of `append` that made this vertex, if the vertex is ours. */
-  settleCall(vertex: FinalVertex): void {
-    const call = this.#pendingCalls.get(vertex.id)
-    if (vertex.isAccepted) {
-      call?.resolve(vertex)
+  /** Returns false if the append has certainly not become final by our newest checkpoint. */
+  #settleIfFinal({ appendId, resolve, reject }: Call): boolean {
+    const outcome = findOutcome(this.#dag.machine.checkpoint, this.#host.self.id, appendId)
+    if (outcome === undefined) {
+      return false
+    }
+
+    if (outcome === 'forgotten') {
+      reject(dagError('not-found'))
+    } else if (outcome.isAccepted) {
+      const vertex = this.#dag.findFinalVertex(outcome)
+      resolve({
+        id: formatAppendId(appendId),
+        checkpoint: outcome.checkpoint,
+        // A proof lists its whole batch, so we build it only on request.
+        get proof() {
+          return vertex?.proof
+        },
+      })
     } else {
-      call?.reject(dagError('declined'))
+      reject(dagError('declined'))
     }
 
-    this.#pendingCalls.delete(vertex.id)
-  }
-
-  /**
-   * A vertex is lost if it is no longer pending, but was in no batch that we saw. It has either
-   * expired, or become final in a batch that we skipped.
-   */
-  rejectLostCalls(): void {
-    const { pool } = this.#dag.machine
-
-    for (const [id, call] of this.#pendingCalls) {
-      if (pool.isSettled(id)) {
-        this.#pendingCalls.delete(id)
-        call.reject(dagError('not-found'))
-      }
-    }
+    return true
   }
 }

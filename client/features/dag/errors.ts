@@ -25,11 +25,11 @@ const ERRORS = {
   },
   timeout: {
     message: 'the vertex is not final yet',
-    hint: 'Over two thirds of the validators must have this DAG open.',
+    hint: 'Over two thirds of the validators must have this DAG open. To try again safely, pass the `id` of this append.',
   },
   'not-found': {
-    message: 'the vertex has expired, or its outcome was pruned',
-    hint: 'Look for its effect in `data`.',
+    message: 'the DAG no longer remembers whether an append of this age became final',
+    hint: "Look for its effect in `data`. If the append is new, this device's clock is behind, so append again once the DAG is ready.",
   },
   'checkpoint-mismatch': {
     message: 'the members computed other data',

@@ -9,6 +9,8 @@ export type {
   TopologyChange,
 } from '../../../protocol/features/dag/network-state.ts'
 export type {
+  AppendOptions,
+  AppendResult,
   Dag,
   DagEvents,
   DagOptions,

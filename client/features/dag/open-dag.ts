@@ -14,8 +14,9 @@ import {
   shareResource,
 } from '../../host/index.ts'
 import { type Agreement, getOpenAgreement } from '../agreement/index.ts'
-import type { Dag, DagEvents, DagOptions } from './api.ts'
+import type { AppendOptions, Dag, DagEvents, DagOptions } from './api.ts'
 import { SharedDag } from './shared-dag.ts'
+import { createAppendId, formatAppendId, parseAppendId } from './vertices.ts'
 
 /** The part of an agreement that does not depend on the type of its values. */
 export type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
@@ -116,23 +117,26 @@ function checkArguments(name: string, options: DagOptions): void {
 function createMethods(handle: FeatureHandle<DagEvents, SharedHandle>): DagMethods {
   const findDag = () => handle.instance?.instance
 
+  const append = async (id: string, value: unknown, options: AppendOptions | undefined) => {
+    const appendId = parseAppendId(id)
+    const appended = handle.preserve(value, 'value')
+
+    return handle.call('append', options, (shared, guardedOptions) => {
+      checkOptions('append', guardedOptions, ['id', 'timeoutMs', 'signal'])
+      return (shared.instance as SharedDag).appender.append(appendId, appended, guardedOptions)
+    })
+  }
+
+  const createId = () =>
+    formatAppendId(createAppendId(findDag()?.appender.nextAppendTimeMs() ?? Date.now()))
+
   return {
     get data() {
       return findDag()?.data ?? NO_DATA
     },
-    get checkpoint() {
-      return findDag()?.checkpointNumber ?? 0
-    },
-    get pending() {
-      return findDag()?.pendingCount ?? 0
-    },
-    history: () => findDag()?.history() ?? [],
-    async append(value, options) {
-      const appended = handle.preserve(value, 'value')
-      return handle.call('append', options, (shared, guardedOptions) => {
-        checkOptions('append', guardedOptions, ['timeoutMs', 'signal'])
-        return (shared.instance as SharedDag).append(appended, guardedOptions)
-      })
+    append(value, options) {
+      const id = options?.id ?? createId()
+      return Object.assign(append(id, value, options), { id })
     },
   }
 }

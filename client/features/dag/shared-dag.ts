@@ -13,7 +13,6 @@ import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
 import { DagMachine } from '../../../protocol/features/dag/machine.ts'
 import type { DagEffect, DagInput } from '../../../protocol/features/dag/types.ts'
 import {
-  type CallOptions,
   type Endpoint,
   type FeatureHost,
   MachineRunner,
@@ -27,7 +26,7 @@ import { dagError, openTimeoutError } from './errors.ts'
 import { Messenger } from './messenger.ts'
 import { routeMessagesTo } from './router.ts'
 import { DagStore } from './store.ts'
-import { agreementKey, toFinalVertices, toPublicVertex } from './vertices.ts'
+import { agreementKey, formatAppendId, toFinalVertices, toPublicVertex } from './vertices.ts'
 
 const DEFAULT_BATCH_MS = 250
 
@@ -36,6 +35,7 @@ interface NamedDagOptions extends DagOptions {
 }
 
 export class SharedDag {
+  readonly appender: Appender
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
   /** The key in the agreement under which our batches are decided. */
@@ -47,8 +47,9 @@ export class SharedDag {
   readonly #runner: MachineRunner<DagInput, DagEffect>
   readonly #messenger: Messenger
   readonly #store: DagStore
-  readonly #appender: Appender
 
+  /** Many calls can look for their proofs in one batch, so we decode it only once. */
+  readonly #finalVertices = new WeakMap<Batch, FinalVertex[]>()
   #data = new Map<string, unknown>()
   /** Resolves once we have the newest checkpoint. Opening waits for it if we are behind. */
   readonly #caughtUp = Promise.withResolvers<void>()
@@ -97,12 +98,13 @@ export class SharedDag {
       onFailure: (error) => resource.end(error),
     })
     this.#store = new DagStore(host.storage, scope, (error) => void resource.end(error))
-    this.#appender = new Appender(host, agreement, {
+    this.appender = new Appender(host, agreement, {
       scope,
       machine: this.#machine,
       rules,
       closed: resource.closed,
       submit: (vertex) => this.#runner.dispatch({ kind: 'append', vertex }),
+      findFinalVertex: (outcome) => this.#findFinalVertex(outcome),
     })
 
     routeMessagesTo(host, this, resource.closed)
@@ -162,23 +164,6 @@ export class SharedDag {
   /** The data of the newest checkpoint. Each checkpoint replaces the map. */
   get data(): ReadonlyMap<string, unknown> {
     return this.#data
-  }
-
-  get checkpointNumber(): number {
-    return this.#machine.checkpoint.number
-  }
-
-  /** Counts only the pending vertices whose ancestors have all arrived. */
-  get pendingCount(): number {
-    return this.#machine.pool.readyCount
-  }
-
-  history(): FinalVertex[] {
-    return this.#machine.history.flatMap((batch) => this.#toFinalVertices(batch))
-  }
-
-  append(value: unknown, options: CallOptions): Promise<FinalVertex> {
-    return this.#appender.append(value, options)
   }
 
   // ---- the machine's effects --------------------------------------------------------------------
@@ -249,15 +234,10 @@ export class SharedDag {
 
     const finalVertices = batch === undefined ? [] : this.#toFinalVertices(batch)
     for (const vertex of finalVertices) {
-      this.#appender.settleCall(vertex)
       this.#resource.emit('final', vertex)
     }
 
-    this.#resource.emit('checkpoint', {
-      number,
-      size: batch?.vertices.length ?? 0,
-      isSkipped: batch === undefined,
-    })
+    this.#resource.emit('checkpoint', { number, isSkipped: batch === undefined })
 
     // The machine can pass several checkpoints at once, and then reports them one by one. A later
     // one may still settle calls of `append`, so the remaining steps wait for the newest.
@@ -266,15 +246,28 @@ export class SharedDag {
       return
     }
 
-    this.#appender.rejectLostCalls()
+    this.appender.reviewCalls()
 
     if (!this.#machine.isBehind) {
       this.#caughtUp.resolve()
     }
   }
 
+  #findFinalVertex({ appendId, checkpoint }: wire.Outcome): FinalVertex | undefined {
+    const batch = this.#machine.history.find(({ number }) => number === checkpoint)
+    const id = formatAppendId(appendId)
+    const isOurs = (vertex: FinalVertex) => vertex.id === id && vertex.author === this.#host.self.id
+
+    return batch && this.#toFinalVertices(batch).find(isOurs)
+  }
+
   #toFinalVertices(batch: Batch): FinalVertex[] {
     // The machine applies a batch only after `#receiveDecision` has recorded its decision.
-    return toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
+    const vertices =
+      this.#finalVertices.get(batch) ??
+      toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
+
+    this.#finalVertices.set(batch, vertices)
+    return vertices
   }
 }

@@ -7,6 +7,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import * as t from '../../../protocol/core/base/formats/codec.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Batch } from '../../../protocol/features/dag/batch.ts'
 import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
 import { openSuite } from '../../host/index.ts'
@@ -16,15 +17,35 @@ import type { FinalVertex, VerifiedVertex, Vertex } from './api.ts'
 /** Returns the key under which the agreement decides the batches of a DAG. */
 export const agreementKey = (name: string): string => `waypost/dag/${name}`
 
-export function toPublicVertex({ id, author, parents, value, timeMs }: wire.Vertex): Vertex {
-  return { id, author, parents: [...parents], value: decodeCbor(value)[0], time: new Date(timeMs) }
+export function createAppendId(timeMs: number): wire.AppendId {
+  const nonce = crypto.getRandomValues(new Uint8Array(wire.APPEND_NONCE_BYTES))
+  return { timeMs, nonce: toBase64url(nonce) }
+}
+
+export const formatAppendId = (id: wire.AppendId): string =>
+  toBase64url(t.encode(wire.APPEND_ID, id))
+
+export function parseAppendId(id: unknown): wire.AppendId {
+  const bytes = typeof id === 'string' ? fromBase64url(id) : undefined
+  const parsed = bytes && t.tryDecode(wire.APPEND_ID, bytes)
+  if (parsed === undefined) {
+    throw new TypeError('append: id must be the `id` of an earlier append')
+  }
+
+  return parsed
+}
+
+export function toPublicVertex({ appendId, author, value, timeMs }: wire.Vertex): Vertex {
+  const id = formatAppendId(appendId)
+  return { id, author, value: decodeCbor(value)[0], time: new Date(timeMs) }
 }
 
 export function toFinalVertices(batch: Batch, decision: Decision): FinalVertex[] {
   const { number, vertices, order: encodedOrder } = batch
+  const byId = new Map(vertices.map((vertex) => [vertex.id, vertex]))
 
-  return t.decode(wire.ORDER, encodedOrder).map(({ isAccepted }, index) => {
-    const vertex = vertices[index] as wire.Vertex
+  return t.decode(wire.ORDER, encodedOrder).map(({ id, isAccepted }, index) => {
+    const vertex = byId.get(id) as wire.Vertex
     return {
       ...toPublicVertex(vertex),
       checkpoint: number,
@@ -82,10 +103,11 @@ export async function verifyVertex<Value = unknown>(
 
   const entries = t.tryDecode(wire.ORDER, parts.encodedOrder) ?? []
   const index = entries.findIndex((entry) => entry.id === vertex.id)
-  if (index < 0) {
+  const entry = entries[index]
+  if (entry === undefined) {
     throw invalidProof()
   }
 
-  const position = { ...entries[index], checkpoint: summary.checkpointNumber, index }
+  const position = { isAccepted: entry.isAccepted, checkpoint: summary.checkpointNumber, index }
   return { ...toPublicVertex(vertex), ...position } as VerifiedVertex<Value>
 }

@@ -40,7 +40,7 @@ export function useAgreement<Value = unknown>(
   }
 
   const agreement = useFeatureHandle(request)
-  useValue(agreement, 'decision', ({ members, canVote }) => [members, canVote])
+  useValue(agreement, 'decision', ({ members, canVote, isFragile }) => [members, canVote, isFragile])
 
   return agreement
 }

@@ -15,6 +15,7 @@ import {
   type Vertex,
 } from './crypto/wire.ts'
 import { DATA_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
+import { recordOutcomes, withoutRepeats } from './outcomes.ts'
 
 /** Changes the data for one vertex, and returns false if the vertex has lost a conflict. */
 export type Apply = (vertex: Vertex, data: Map<string, unknown>) => boolean
@@ -40,6 +41,7 @@ export interface BatchOutcome {
 export const FIRST_CHECKPOINT: Checkpoint = {
   number: 0,
   recent: [],
+  authors: [],
   data: encodeCbor([new Map()], 'data'),
 }
 
@@ -71,15 +73,17 @@ export function computeOutcome(
   vertices: readonly Vertex[],
   apply: Apply,
 ): BatchOutcome {
-  const applied = applyWhatFits(before, vertices, apply)
+  const firstAttempts = withoutRepeats(before, vertices)
+  const applied = applyWhatFits(before, firstAttempts, apply)
 
   // A checkpoint lists the ids of final vertices until they expire, so that none is applied twice.
   const number = before.number + 1
   const finalIds = [...before.recent, ...vertices.map(({ id }) => id)]
   const recent = finalIds.filter((id) => !isExpired(id, number))
-  const checkpoint: Checkpoint = { number, recent, data: applied.data }
+  const authors = recordOutcomes(before, firstAttempts, applied.results)
+  const checkpoint: Checkpoint = { number, recent, authors, data: applied.data }
 
-  const entries = vertices.map(({ id }, index) => ({
+  const entries = firstAttempts.map(({ id }, index) => ({
     id,
     isAccepted: applied.results[index] ?? false,
   }))

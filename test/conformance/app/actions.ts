@@ -170,7 +170,7 @@ export const actions = {
   async openDag() {
     dag = await openDag(agreement, 'log').ready
   },
-  append: async (value: string) => [...(await dag.append(value)).proof],
+  append: async (value: string) => [...(await dag.append(value)).proof!],
   verifyVertex: async (proof: number[]) =>
     (await verifyVertex(Uint8Array.from(proof), agreement.id, 'log')).value,
   closeAgreement: () => agreement.close(),

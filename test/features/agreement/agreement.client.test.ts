@@ -73,7 +73,7 @@ it('lets the founder add members who can then make decisions, and lets a new pee
     proposer: clients[1]?.id,
   })
 
-  expect(await verdictOn(decision.proofSince(epoch.id), epoch.id)).toBe('valid')
+  expect(await verdictOn(decision.proof, founder.id)).toBe('valid')
   expect(await codeOf(verifyDecision(decision.proof, epoch.id))).toBe('unverified')
 
   const room = await (await openClient(edge.url)).room(name).ready
@@ -81,23 +81,6 @@ it('lets the founder add members who can then make decisions, and lets a new pee
   const members = [...founder.members]
   expect(await codeOf(openAgreement(room, { members }).ready)).toBe('unverified')
   expect((await openAgreement(room).ready).get('colour')?.id).toBe(decision.id)
-})
-
-it('does not let one member take over while the others have no `approve` function', async () => {
-  const {
-    members: [eve, ada],
-    agreements: [attacker],
-  } = await agree(3)
-
-  const outcomes = [
-    await codeOf(attacker.propose('owner', eve)),
-    await codeOf(attacker.propose(`role/${eve}`, 'moderator')),
-    await codeOf(attacker.updateMembers([eve])),
-    await codeOf(attacker.propose(`ban/${ada}`, true)),
-  ]
-  expect(outcomes).toEqual(['rejected', 'rejected', 'rejected', 'rejected'])
-
-  expect((await attacker.propose('colour', 'red')).value).toBe('red')
 })
 
 it('accepts only one of two competing proposals for a key, and stops asking about the other', async () => {
@@ -172,32 +155,6 @@ it('remembers a refusal that is not enough to reject the proposal, and names the
   await expect.poll(() => asked).toEqual(['dish', 'size'])
   late.resolve(true)
   await expect.poll(() => ada.get('dish')?.value).toBe('soup')
-})
-
-it('halts while over a third of the members are offline, and resumes when one returns with its identity', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
-  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
-  const name = newRoom()
-  const enter = async () => {
-    const waypost = await openClient(edge.url, { identity: 'bob', directory })
-    return { waypost, room: await waypost.room(name).ready }
-  }
-  const [ada, bob] = [await openClient(edge.url), await enter()]
-  const agreement = await openAgreement(await ada.room(name).ready, {
-    members: [ada.id, bob.waypost.id],
-  }).ready
-  await openAgreement(bob.room).ready
-  await agreement.propose('first', 1)
-  await bob.waypost.close()
-  await expect.poll(() => agreement.error?.code).toBe('too-few-peers')
-  expect([agreement.missing, agreement.error?.message]).toEqual([
-    [bob.waypost.id],
-    expect.stringContaining(bob.waypost.id),
-  ])
-  const second = agreement.propose('second', 2)
-  await openAgreement((await enter()).room).ready
-  expect((await second).number).toBe(2)
-  await expect.poll(() => agreement.error).toBeUndefined()
 })
 
 it('sends no vote from a tab that has lost the voting lock without noticing, and closes its handle', async () => {

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../../client/features/agreement/index.ts'
 import { openDag } from '../../../client/features/dag/index.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { agree, openAll, orderOf, SEATS } from './seats.ts'
+import { agree, countVertices, openAll, orderOf, SEATS } from './seats.ts'
 
 /**
  * For tests that sign and verify thousands of vertices, which takes minutes on a loaded machine.
@@ -32,23 +32,25 @@ it(
         .map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 }).ready),
     )
 
+    const counts = dags.map(countVertices)
     const startMs = performance.now()
     const appends = Array.from({ length: 1_000 }, (_, at) =>
       dags[at % 2]?.append(`${at}A`, { timeoutMs: 390_000 }),
     )
 
-    for (const dag of dags) {
-      await expect.poll(() => dag.pending, { timeout: 300_000 }).toBe(1_000)
+    for (const count of counts) {
+      await expect.poll(count, { timeout: 300_000 }).toBe(1_000)
     }
 
     const exchangedMs = performance.now()
-    const third = await openDag(await openAgreement(roomOfThird).ready, 'seats', SEATS).ready
-    await expect.poll(() => third.pending + third.data.size, { timeout: 300_000 }).toBe(1_000)
+    const third = openDag(openAgreement(roomOfThird), 'seats', SEATS)
+    const countOfThird = countVertices(third)
+    await expect.poll(() => Math.max(countOfThird(), third.data.size), { timeout: 300_000 }).toBe(1_000)
     const heldMs = performance.now()
     const finals = await Promise.all(appends)
     console.log(`decided ${Math.round(performance.now() - heldMs)} ms after a quorum held them`)
     console.log(
-      `exchanged in ${Math.round(exchangedMs - startMs)} ms; proof of ${finals[0]?.proof.length} bytes`,
+      `exchanged in ${Math.round(exchangedMs - startMs)} ms; proof of ${finals[0]?.proof?.length} bytes`,
     )
     expect(new Set(finals.map((vertex) => vertex?.checkpoint))).toEqual(new Set([1]))
     await expect.poll(() => third.data.size).toBe(1_000)
@@ -61,14 +63,14 @@ it(
   async () => {
     const dags = await openAll((await agree(4, edge.url)).agreements)
     const startMs = performance.now()
-    await Promise.all(
+    const finals = await Promise.all(
       Array.from({ length: 1_000 }, (_, at) =>
         dags[at % 4]?.append(`${at}A`, { timeoutMs: 390_000 }),
       ),
     )
 
     console.log(
-      `final after ${Math.round(performance.now() - startMs)} ms and ${dags[0].checkpoint} decisions`,
+      `final after ${Math.round(performance.now() - startMs)} ms and ${finals.at(-1)?.checkpoint} decisions`,
     )
 
     for (const dag of dags) {

@@ -1,8 +1,7 @@
 // A DAG of seat reservations, which the tests with real clients share.
 
-import { openAgreement, type ReadyAgreement } from '../../../client/features/agreement/index.ts'
-import type { Dag, DagOptions } from '../../../client/features/dag/api.ts'
-import { openDag } from '../../../client/features/dag/index.ts'
+import { openAgreement, type ReadyAgreement } from '../../../client/agreement.ts'
+import { type Dag, type DagOptions, type FinalVertex, openDag } from '../../../client/features/dag/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { openRoom } from '../../support/clients/clients.ts'
 
@@ -25,8 +24,28 @@ export async function agree(count: number, url: string) {
   }
 }
 
+/** The `final` events of each DAG that `openAll` has opened. */
+const finalVertices = new WeakMap<object, FinalVertex<string>[]>()
+
+function openSeats(agreement: ReadyAgreement) {
+  const dag = openDag(agreement, 'seats', SEATS)
+  const finals: FinalVertex<string>[] = []
+  finalVertices.set(dag, finals)
+  dag.on('final', (vertex) => finals.push(vertex))
+
+  return dag.ready
+}
+
 export const openAll = (agreements: readonly ReadyAgreement[]) =>
-  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS).ready)) as Promise<
-    Four<Dag<string, string>>
-  >
-export const orderOf = (dag: Pick<Dag, 'history'>) => dag.history().map(({ id }) => id)
+  Promise.all(agreements.map(openSeats)) as Promise<Four<Dag<string, string>>>
+
+export const finalsOf = (dag: object) => finalVertices.get(dag)!
+export const orderOf = (dag: object) => finalsOf(dag).map(({ id }) => id)
+
+/** Counts the `vertex` events from now on. */
+export function countVertices(dag: Pick<Dag, 'on'>): () => number {
+  let count = 0
+  dag.on('vertex', () => count++)
+
+  return () => count
+}

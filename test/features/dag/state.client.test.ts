@@ -13,14 +13,14 @@ import {
   type ReadyAgreement,
 } from '../../../client/features/agreement/index.ts'
 import { RunningMember } from '../../../client/features/agreement/member.ts'
-import { openDag, openNetworkState } from '../../../client/features/dag/index.ts'
+import { openDag, openNetworkState, type TopologyChange } from '../../../client/features/dag/index.ts'
 import { getFeatureHost } from '../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { CLOSED } from '../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../support/clients/users.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { agree, type Four, openAll, orderOf, SEATS } from './seats.ts'
+import { agree, countVertices, type Four, openAll, orderOf, SEATS } from './seats.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -31,9 +31,10 @@ afterAll(() => edge.stop())
 it('bounds the pending vertices of a member', async () => {
   const { agreements } = await agree(1, edge.url)
   const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 }).ready
+  const count = countVertices(dag)
   const append = () => dag.append(new Uint8Array(15_000), { timeoutMs: 390_000 })
   expect(await codeOf(Promise.all(Array.from({ length: 420 }, append)))).toBe('queue-full')
-  expect(dag.pending).toBe(411)
+  expect(count()).toBe(410)
 })
 
 it('restores its data after a restart, and lets a late member skip the pruned history', async () => {
@@ -51,17 +52,15 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
     await first.append(`${row}A`)
   }
 
-  expect([first.checkpoint, first.history().length]).toEqual([34, 32])
-
   const bob = await start('bob')
   expect(await codeOf(openDag(bob.agreement, 'seats', { ...SEATS, timeoutMs: 1_000 }).ready)).toBe(
     'timeout',
   )
   await ada.agreement.updateMembers([ada.client.id, bob.client.id])
   const late = await openDag(bob.agreement, 'seats', SEATS).ready
-  expect([late.data, late.history()]).toEqual([first.data, []])
+  expect(late.data).toEqual(first.data)
   await late.append('1B')
-  await expect.poll(() => first.checkpoint).toBe(35)
+  await expect.poll(() => first.data.size).toBe(35)
 
   await Promise.all([ada.client.close(), bob.client.close()])
   const alone = await openDag((await start('ada')).agreement, 'seats', SEATS).ready
@@ -87,15 +86,16 @@ it('stores a batch once, however often a member proposes it', async () => {
     requestApproval: ({ value }) => summary.resolve(value),
     onDecision() {},
   })
+  const count = countVertices(dag)
   own.append('1A').catch(() => {})
   const value = await summary.promise
-  await expect.poll(() => dag.pending).toBe(1)
+  await expect.poll(count).toBe(1)
   const answered = vi.spyOn(RunningMember.prototype, 'dispatch')
   const approvals = () => answered.mock.calls.filter(([input]) => input.kind === 'approved').length
   onTestFinished(() => answered.mockRestore())
 
   // Equal proposals of the same millisecond would be one and the same.
-  for (let count = 0; count < 5; count++) {
+  for (let repeat = 0; repeat < 5; repeat++) {
     await sleep(2)
     access.propose('waypost/dag/seats', value, signal).catch(() => {})
   }
@@ -148,8 +148,8 @@ it('records nodes that join and leave, and links that are established and fail',
     agreements.map((each) => openNetworkState(each, { capabilities: ['relay'] }).ready),
   )
   const [network, , leaver] = states as Four<(typeof states)[number]>
-  const changes = () =>
-    network.history().flatMap(({ value, isAccepted }) => (isAccepted ? [value] : []))
+  const changes: TopologyChange[] = []
+  network.on('final', ({ value, isAccepted }) => isAccepted && changes.push(value))
   const linkCounts = () => [...network.data.values()].map(({ links }) => Object.keys(links).length)
   await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(7).fill(6))
   expect(network.data.get(clients[1].id)?.capabilities).toEqual(['relay'])
@@ -157,13 +157,13 @@ it('records nodes that join and leave, and links that are established and fail',
   // Blocking ends the link between two nodes, while both stay in the room.
   await clients[0].block(clients[1].id)
   await expect
-    .poll(changes, { timeout: 40_000 })
+    .poll(() => changes, { timeout: 40_000 })
     .toContainEqual({ type: 'link-failed', peer: clients[1].id })
 
   await leaver.leave()
   await clients[1].close()
   await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(5).fill(4))
-  expect(changes().filter(({ type }) => type === 'node-left')).toEqual([
+  expect(changes.filter(({ type }) => type === 'node-left')).toEqual([
     { type: 'node-left', peer: clients[2].id, isGraceful: true },
     { type: 'node-left', peer: clients[1].id, isGraceful: false },
   ])

@@ -26,6 +26,7 @@ import {
   type Peer,
   type WorldOptions,
 } from '../agreement/simulation/world.ts'
+import { appendIdOf } from './append-ids.ts'
 
 /** The real sizes of a key with its signature, and of a vertex with a small value. */
 const SIGNED_BYTES = 5_294
@@ -94,6 +95,7 @@ class Device {
     const { pool, checkpoint } = this.#dag
     const vertex = {
       id: `${checkpoint.number}.${computeDigest(utf8(`${this.#world.appended++}`))}`,
+      appendId: appendIdOf(this.#world.appended),
       author: this.id,
       seen: checkpoint.number,
       parents: pool.parentsAfter(),

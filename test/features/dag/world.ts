@@ -21,6 +21,7 @@ import { DagMachine } from '../../../protocol/features/dag/machine.ts'
 import type { Peer } from '../../../protocol/features/dag/requests.ts'
 import type { DagEffect, DagInput } from '../../../protocol/features/dag/types.ts'
 import { Random } from '../../sim/random.ts'
+import { appendIdOf } from './append-ids.ts'
 
 /** The size of a real vertex with a small value. All simulated vertices share these bytes. */
 const BYTES = new Uint8Array(5_400)
@@ -171,6 +172,7 @@ export class World {
     const id = `${seen}.${computeDigest(utf8(`${this.#count++}`))}`
     return {
       id,
+      appendId: appendIdOf(this.#count),
       author,
       seen,
       parents,

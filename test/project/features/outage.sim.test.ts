@@ -1,11 +1,13 @@
 // Tests that the handles of all features open during an outage, as rooms and topics do.
 
 import { expect, it, vi } from 'vitest'
+import type { DagOptions } from '../../../client/features/dag/index.ts'
 import type { Handle, Waypost } from '../../../client/index.ts'
 import { errorCode, MINUTE, type Sdk, SECOND, startTeam } from '../../sim/clients/team.ts'
 import type * as Features from './outage-client.ts'
 
 const PATIENT = { timeoutMs: 5 * MINUTE }
+const LOG: DagOptions = { apply: ({ value }, data) => void data.set(String(value), true) }
 
 async function start(vars = {}) {
   const team = await startTeam({
@@ -19,7 +21,7 @@ async function start(vars = {}) {
     const agreement = sdk.openAgreement(room)
     const handles = {
       agreement,
-      dag: sdk.openDag(agreement, 'log'),
+      dag: sdk.openDag(agreement, 'log', LOG),
       networkState: sdk.openNetworkState(agreement),
       compute: sdk.openCompute(room),
       balancer: sdk.openBalancer(room, 'render'),
@@ -61,7 +63,7 @@ it.each(['before', 'after'])('outlasts an outage that begins %s the join', async
   const dht = await ada.run((waypost) => sdk.openDht(waypost))
   const { routes, compute, ...others } = await ada.run(openAll)
   const { agreement, dag, networkState, balancer } = others
-  expect([agreement.id, dag.history(), compute.peers]).toEqual([undefined, [], []])
+  expect([agreement.id, dag.data.size, compute.peers]).toEqual([undefined, 0, []])
 
   const [onDecision, onResults] = [vi.fn(), vi.fn()]
   ada.start(async () => {
@@ -165,7 +167,7 @@ it('lets a later handle use an open agreement only if it is the expected one', a
     ada.run((waypost) => {
       const later = sdk.openAgreement(waypost.room('lobby'), { id })
       later.on('decision', ({ value }) => seen.push(value))
-      const dag = sdk.openDag(later, 'log')
+      const dag = sdk.openDag(later, 'log', LOG)
       return Promise.all([later.propose('drink', 'tea'), dag.append(1), dag.ready].map(errorCode))
     })
 
@@ -181,25 +183,25 @@ it('shows an open DAG to a later caller only once its own agreement is ready', a
 
   await ada.run(async (waypost) => {
     const agreement = sdk.openAgreement(waypost.room('lobby'), { id: 'A'.repeat(43) })
-    const dag = sdk.openDag(agreement, 'log')
+    const dag = sdk.openDag(agreement, 'log', LOG)
 
     expect([dag.state, await errorCode(dag.ready)]).toEqual(['loading', 'unverified'])
-    expect(dag.history()).toEqual([])
+    expect(dag.data.size).toBe(0)
   })
 
   const second = await ada.run(openAll)
   await ada.run(() => first.agreement.close())
   await ada.run(() => Promise.all([second.dag.append('second'), second.networkState.ready]))
-  expect(second.dag.history()).toMatchObject([{ value: 'first' }, { value: 'second' }])
+  expect([...second.dag.data.keys()]).toEqual(['first', 'second'])
 })
 
 it('gives a room that is reopened from a listener nothing of the closing one', async () => {
   const { team, sdk } = await start({ AGREEMENT_PASSWORD_ROOMS: 'lobby' })
   const ada = await team.device('ada').open()
 
-  const history = await ada.run(async (waypost) => {
+  const values = await ada.run(async (waypost) => {
     const room = waypost.room('lobby')
-    const openLog = (inRoom = room) => sdk.openDag(sdk.openAgreement(inRoom), 'log')
+    const openLog = (inRoom = room) => sdk.openDag(sdk.openAgreement(inRoom), 'log', LOG)
     const [dag, sibling] = [openLog(), openLog()]
     await Promise.all([dag.append('old'), sibling.ready])
 
@@ -210,10 +212,10 @@ it('gives a room that is reopened from a listener nothing of the closing one', a
 
     await room.close()
     await reopened.append('new')
-    return reopened.history()
+    return [...reopened.data.keys()]
   })
 
-  expect(history).toMatchObject([{ value: 'new' }])
+  expect(values).toEqual(['new'])
 })
 
 it('says that another tab has the private routes, and takes them over later', async () => {

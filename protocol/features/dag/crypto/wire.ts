@@ -26,10 +26,20 @@ const BYTES = t.sized(t.rest, t.u32)
 /** A batch cannot have more vertices than this, because each holds at least its author's key. */
 const VERTICES_MAX = BATCH_BYTES_MAX / SIZES.signaturePublicKey
 
+export const APPEND_NONCE_BYTES = 10
 /**
- * What an author signs: the earlier vertices that it knew of, and the application's value as CBOR.
+ * Names one of an author's appends, and is the same in every attempt. The time must stay below the
+ * largest that the field can hold, so that a checkpoint can name a later one.
  */
+export const APPEND_ID = t.checked(
+  t.record({ timeMs: t.u48, nonce: t.base64url(APPEND_NONCE_BYTES) }),
+  ({ timeMs }) => timeMs < 2 ** 48 - 1,
+)
+export type AppendId = t.Infer<typeof APPEND_ID>
+
+/** What an author signs. `parents` are earlier vertices that it knew of, and `value` is CBOR. */
 export const CONTENT = t.record({
+  appendId: APPEND_ID,
   parents: t.list(VERTEX_ID, { count: t.u8, max: PARENTS_MAX }),
   value: t.rest,
 })
@@ -45,18 +55,35 @@ export interface Vertex
   readonly author: string
 }
 
+const OUTCOME = t.record({ appendId: APPEND_ID, checkpoint: t.u32, isAccepted: t.flag })
+export type Outcome = t.Infer<typeof OUTCOME>
+
+const AUTHOR_OUTCOMES = t.record({
+  author: TEXT,
+  /** An append with an earlier id may have become final without being listed. */
+  forgottenBeforeMs: t.u48,
+  /** Oldest first. */
+  outcomes: t.list(OUTCOME, { count: t.u32 }),
+})
+export type AuthorOutcomes = t.Infer<typeof AUTHOR_OUTCOMES>
+
 /** All that a member needs in order to continue after a batch. */
 export const CHECKPOINT = t.record({
   /** How many batches have been decided. */
   number: t.u32,
   /** Final vertices, remembered until they expire so that none is applied twice. */
   recent: t.list(VERTEX_ID, { count: t.u32 }),
+  /** The outcomes of appends (see outcomes.ts), with the most recent author first. */
+  authors: t.list(AUTHOR_OUTCOMES, { count: t.u32 }),
   /** The application's state, as a CBOR map. */
   data: BYTES,
 })
 export type Checkpoint = t.Infer<typeof CHECKPOINT>
 
-/** A batch's vertices in their final order. One that has lost a conflict is not accepted. */
+/**
+ * A batch's vertices in their final order, without those that repeat an append. One that has lost a
+ * conflict is not accepted.
+ */
 export const ORDER = t.list(t.record({ id: VERTEX_ID, isAccepted: t.flag }))
 /** The vertices of a batch that have no child in it. All others are their ancestors. */
 const TIPS = t.list(VERTEX_ID, { max: TIPS_MAX })
@@ -138,13 +165,13 @@ export interface VertexDraft extends t.Infer<typeof CONTENT> {
 }
 
 export async function signVertex(hash: Hash, key: SigningKey, draft: VertexDraft): Promise<Vertex> {
-  const { scope, timeMs, seen, parents, value } = draft
+  const { scope, timeMs, seen, ...content } = draft
   const signed = await signProposal(hash, key, {
     agreement: scope,
     timeMs,
     seen,
     key: 'dag', // A proposal needs a key, but a vertex makes no use of it.
-    value: t.encode(CONTENT, { parents, value }),
+    value: t.encode(CONTENT, content),
   })
 
   return toVertex(signed) as Vertex
