@@ -18,7 +18,7 @@ export interface Goal {
   readonly relativeTo?: string
 }
 
-/** One measured quantity. Lower is better in every row. */
+/** One measured quantity. Lower is better, unless its title says otherwise. */
 export interface Row {
   readonly name: string
   readonly title: string

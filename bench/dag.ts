@@ -3,9 +3,10 @@
 
 import { openAgreement } from '../client/agreement.ts'
 import { type Dag, openDag } from '../client/features/dag/index.ts'
+import { TEST_SECRET } from '../test/support/clients/passes.ts'
 import { type Benchmark, inTurns, type Row, samplesOf, WAYPOST } from './benchmark.ts'
-import { startEdgeForPages } from './deployed-edge.ts'
 import { Network } from './network.ts'
+import { startWorkerd, unlimitedEdge } from './server.ts'
 import { Visitor } from './visitors.ts'
 
 const ROUND_TRIP_MS = 60
@@ -25,11 +26,12 @@ const GROUPS = [
 ]
 
 async function openGroup(stack: AsyncDisposableStack, size: number): Promise<Dag[]> {
-  const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })
-  stack.defer(() => edge.stop())
+  // The default deploy has no agreements, so we build the sources, and restore the default limits.
+  const settings = { FEATURES: 'agreement', AGREEMENT_ROOMS: 'hall', PASS_SECRET: TEST_SECRET }
+  const edge = stack.use(await startWorkerd({ ...(await unlimitedEdge()), settings }))
 
   const network = stack.use(new Network({ roundTripMs: ROUND_TRIP_MS }))
-  const port = await network.route(Number(new URL(edge.url).port))
+  const port = await network.route(edge.port)
   const clients = await Promise.all(
     Array.from({ length: size }, () => new Visitor().connect(port, { relayOnly: true })),
   )

@@ -45,7 +45,7 @@ const config = sourceConfig()
  * than a real member may, so the limits are too high to be reached. The code that checks them still
  * runs.
  */
-const unlimitedEdge = async (): Promise<Worker> => ({
+export const unlimitedEdge = async (): Promise<Worker> => ({
   script: await bundle({ entryPoints: ['test/support/edge/worker-with-overrides.ts'] }),
   classes: Object.fromEntries(
     config.durable_objects.bindings.map(({ name, class_name }) => [name, class_name]),

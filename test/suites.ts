@@ -30,7 +30,7 @@ const LONGER = [
   'blacklist/sleeping-rooms.sim',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
-  'contract/connections/*.sim',
+  'contract/{agreement,connections,dag}/*.sim',
   'contract/{durability,feeds,readiness,devices,outcomes}.sim',
   'project/refused-writes.sim',
   'contract/rooms/{audience,delivery,membership,priorities,recipients,timeouts}.sim',
