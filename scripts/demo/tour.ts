@@ -7,11 +7,11 @@ import { type BalancerRequestOptions, openBalancer, openDht } from '../../client
 import { openAgreement } from '../../client/features/agreement/index.ts'
 import { openCompute } from '../../client/features/compute/index.ts'
 import {
+  type FinalVertex,
   type NetworkState,
   openNetworkState,
-  verifyVertex,
-  type FinalVertex,
   type TopologyChange,
+  verifyVertex,
 } from '../../client/features/dag/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Tier } from '../../dashboard/tour/state.ts'
@@ -245,7 +245,9 @@ const dag: Step = {
     )
 
     const { proof = new Uint8Array() } =
-      finalsOf(witness).findLast(({ value, isAccepted }) => isAccepted && value.type === 'node-left') ?? {}
+      finalsOf(witness).findLast(
+        ({ value, isAccepted }) => isAccepted && value.type === 'node-left',
+      ) ?? {}
     const { isAccepted } = await verifyVertex(proof, agreements[0]?.id ?? '', 'waypost/network')
     narrator.check(
       isAccepted,

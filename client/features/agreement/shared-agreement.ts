@@ -28,7 +28,13 @@ import { Claims } from './claims.ts'
 import { toDecision, toPublicProposal } from './decisions.ts'
 import { isThisDevice } from './device-names.ts'
 import { type Callers, EdgeConnection } from './edge-connection.ts'
-import { conflictingOffersError, fragileError, fullError, haltedError, reportProblem } from './errors.ts'
+import {
+  conflictingOffersError,
+  fragileError,
+  fullError,
+  haltedError,
+  reportProblem,
+} from './errors.ts'
 import { differentAgreementError, hasExpectedFounders } from './founding.ts'
 import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'

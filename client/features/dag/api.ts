@@ -3,10 +3,7 @@
 // A *vertex* is one signed change. *Validators* are the members of the agreement who vote, and a
 // *checkpoint* is the state of the data after one of their decisions.
 
-import type {
-  NetworkNode,
-  TopologyChange,
-} from '../../../protocol/features/dag/network-state.ts'
+import type { NetworkNode, TopologyChange } from '../../../protocol/features/dag/network-state.ts'
 import type {
   CallOptions,
   Handle,

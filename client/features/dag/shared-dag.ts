@@ -12,12 +12,7 @@ import { type Batch, copyData } from '../../../protocol/features/dag/batch.ts'
 import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
 import { DagMachine } from '../../../protocol/features/dag/machine.ts'
 import type { DagEffect, DagInput } from '../../../protocol/features/dag/types.ts'
-import {
-  type Endpoint,
-  type FeatureHost,
-  MachineRunner,
-  type Resource,
-} from '../../host/index.ts'
+import { type Endpoint, type FeatureHost, MachineRunner, type Resource } from '../../host/index.ts'
 import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import type { DagEvents, DagOptions, FinalVertex } from './api.ts'
 import { Appender } from './appender.ts'

@@ -40,7 +40,11 @@ export function useAgreement<Value = unknown>(
   }
 
   const agreement = useFeatureHandle(request)
-  useValue(agreement, 'decision', ({ members, canVote, isFragile }) => [members, canVote, isFragile])
+  useValue(agreement, 'decision', ({ members, canVote, isFragile }) => [
+    members,
+    canVote,
+    isFragile,
+  ])
 
   return agreement
 }

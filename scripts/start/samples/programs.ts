@@ -62,7 +62,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     bob: (code) => [WITH_BOB, before('agreement.propose', code)],
   },
   dag: {
-    ada: (code) => [WITH_BOB, code, `console.log('verified', { author, isAccepted })`],
+    ada: (code) => [WITH_BOB, code],
     bob: (code) => [WITH_BOB, before('seats.append', code)],
   },
   private: {

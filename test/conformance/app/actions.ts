@@ -5,21 +5,17 @@
 // checks them. installed-app.ts replaces those imports with `waypost/…`, so what runs is the packed
 // package.
 
+import { openAgreement, type ReadyAgreement, verifyDecision } from '../../../client/agreement.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
 import { configure, type HeldLink, hold } from '../../../client/connections.ts'
 import { createDhtReader } from '../../../client/dht/reader.ts'
 import { openDht } from '../../../client/dht.ts'
 import {
-  openAgreement,
-  type ReadyAgreement,
-  verifyDecision,
-} from '../../../client/agreement.ts'
-import { type Compute, openCompute } from '../../../client/features/compute/index.ts'
-import { type Dag, openDag, verifyVertex } from '../../../client/features/dag/index.ts'
-import {
   openPrivateRoutes,
   type PrivateRoutes,
 } from '../../../client/experimental/private/index.ts'
+import { type Compute, openCompute } from '../../../client/features/compute/index.ts'
+import { type Dag, openDag, verifyVertex } from '../../../client/features/dag/index.ts'
 import { type Feed, openFeed } from '../../../client/features/documents/feeds/index.ts'
 import { openDocument, type SharedDocument } from '../../../client/features/documents/index.ts'
 import { createIdentitySecret, createToken } from '../../../client/features/server/index.ts'

@@ -83,4 +83,3 @@ it('lets two validators decide for members that only append and verify', async (
     await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[0]))
   }
 })
-

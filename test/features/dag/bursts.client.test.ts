@@ -45,7 +45,9 @@ it(
     const exchangedMs = performance.now()
     const third = openDag(openAgreement(roomOfThird), 'seats', SEATS)
     const countOfThird = countVertices(third)
-    await expect.poll(() => Math.max(countOfThird(), third.data.size), { timeout: 300_000 }).toBe(1_000)
+    await expect
+      .poll(() => Math.max(countOfThird(), third.data.size), { timeout: 300_000 })
+      .toBe(1_000)
     const heldMs = performance.now()
     const finals = await Promise.all(appends)
     console.log(`decided ${Math.round(performance.now() - heldMs)} ms after a quorum held them`)

@@ -12,8 +12,8 @@ import { signProposal } from '../../../protocol/features/agreement/crypto/signat
 import { CONTENT, deriveScope, MESSAGE } from '../../../protocol/features/dag/crypto/wire.ts'
 import { openRoom } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
-import { agree, type Four, openAll } from './seats.ts'
 import { appendIdOf } from './append-ids.ts'
+import { agree, type Four, openAll } from './seats.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

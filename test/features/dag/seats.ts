@@ -1,7 +1,12 @@
 // A DAG of seat reservations, which the tests with real clients share.
 
 import { openAgreement, type ReadyAgreement } from '../../../client/agreement.ts'
-import { type Dag, type DagOptions, type FinalVertex, openDag } from '../../../client/features/dag/index.ts'
+import {
+  type Dag,
+  type DagOptions,
+  type FinalVertex,
+  openDag,
+} from '../../../client/features/dag/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { openRoom } from '../../support/clients/clients.ts'
 

@@ -13,7 +13,11 @@ import {
   type ReadyAgreement,
 } from '../../../client/features/agreement/index.ts'
 import { RunningMember } from '../../../client/features/agreement/member.ts'
-import { openDag, openNetworkState, type TopologyChange } from '../../../client/features/dag/index.ts'
+import {
+  openDag,
+  openNetworkState,
+  type TopologyChange,
+} from '../../../client/features/dag/index.ts'
 import { getFeatureHost } from '../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
