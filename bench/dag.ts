@@ -4,6 +4,7 @@
 import { openAgreement } from '../client/agreement.ts'
 import { type Dag, openDag } from '../client/features/dag/index.ts'
 import type { Waypost } from '../client/index.ts'
+import { connect } from '../test/support/clients/connect.ts'
 import { TEST_SECRET } from '../test/support/clients/passes.ts'
 import { type Benchmark, inTurns, type Row, samplesOf, WAYPOST } from './benchmark.ts'
 import { Network } from './network.ts'
@@ -34,16 +35,17 @@ async function openGroup(stack: AsyncDisposableStack, size: number): Promise<Dag
   const network = stack.use(new Network({ roundTripMs: ROUND_TRIP_MS }))
   const port = await network.route(edge.port)
   const visitors = Array.from({ length: size }, () => new Visitor())
-  const clients = await Promise.all(visitors.map((each) => each.connect(port, { relayOnly: true })))
+  const open = () => connect(`http://127.0.0.1:${port}`, { relayOnly: true })
+  const clients = await Promise.all(visitors.map((visitor) => visitor.does(open)))
   stack.defer(async () => void (await Promise.all(clients.map((client) => client.close()))))
 
   const members = clients.map(({ id }) => id)
   const apply = (_: unknown, data: Map<string, number>) =>
     void data.set('count', (data.get('count') ?? 0) + 1)
-  const open = (client: Waypost) =>
+  const openLog = (client: Waypost) =>
     openDag(openAgreement(client.room('hall'), { members }), 'log', { apply }).ready
 
-  return Promise.all(visitors.map((visitor, index) => visitor.does(() => open(clients[index]!))))
+  return Promise.all(visitors.map((visitor, index) => visitor.does(() => openLog(clients[index]!))))
 }
 
 /** Appends from all members in turn, and resolves to the time until all of that is final. */

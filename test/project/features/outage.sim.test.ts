@@ -7,7 +7,7 @@ import { errorCode, MINUTE, type Sdk, SECOND, startTeam } from '../../sim/client
 import type * as Features from './outage-client.ts'
 
 const PATIENT = { timeoutMs: 5 * MINUTE }
-const LOG: DagOptions = { apply: ({ value }, data) => void data.set(String(value), true) }
+const LOG: DagOptions = { apply: ({ value }, data) => void data.set(String(value), value) }
 
 async function start(vars = {}) {
   const team = await startTeam({
@@ -124,7 +124,7 @@ it('uses the value that an argument had when the call was made', async () => {
 
     const calls = [
       agreement.propose('lunch', list).then(({ value }) => value),
-      dag.append(list).then(({ value }) => value),
+      dag.append(list).then(() => dag.data.get('1')),
       compute.save(list).then((cid) => compute.load(cid)),
       balancer.request(list),
       dht.put(bytes).then((cid) => dht.get(cid)),
