@@ -99,7 +99,7 @@ it.each(['before', 'after'])('outlasts an outage that begins %s the join', async
   expectAll({ routes }, 'offline', 'too-few-peers')
   expect(onDecision.mock.calls).toMatchObject([[{ value: 'soup' }]])
   expect(onResults.mock.calls).toMatchObject([
-    [{ value: 'soup' }, { value: 'first' }, [], 'too-few-peers', 'RangeError'],
+    [{ value: 'soup' }, { checkpoint: 1 }, [], 'too-few-peers', 'RangeError'],
   ])
 })
 
