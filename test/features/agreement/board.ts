@@ -23,7 +23,8 @@ export class Board {
 
   static async start(users = ['ada', 'bob', 'cy', 'dan']): Promise<Board> {
     const team = await startTeam({
-      vars: { FEATURES: '*', AGREEMENT_ROOMS: 'board' },
+      // A long run makes more proposals in one day than the default allowance pays for.
+      vars: { FEATURES: '*', AGREEMENT_ROOMS: 'board', ALLOWANCE_SCALE: 100 },
       entries: ['test/features/agreement/sdk.ts'],
     })
     const board = new Board(team)

@@ -6,10 +6,7 @@ import type { FeatureSocket } from '../../../client/core/edge/feature-socket.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import {
-  roomHash,
-  signProposal,
-} from '../../../protocol/features/agreement/crypto/signatures.ts'
+import { roomHash, signProposal } from '../../../protocol/features/agreement/crypto/signatures.ts'
 import { encodeMessage } from '../../../protocol/features/agreement/crypto/wire.ts'
 import { EDGE_FRAME } from '../../../protocol/features/agreement/edge-frames.ts'
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
@@ -20,6 +17,7 @@ import {
   VALIDATORS_MAX,
 } from '../../../protocol/features/agreement/limits.ts'
 import { sortPeers } from '../../../protocol/features/agreement/peer-order.ts'
+import { NO_STATE } from '../../../protocol/features/agreement/types.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { certify, realId, realProposal } from './signed-history.ts'
@@ -53,7 +51,7 @@ async function largestCertificate(
     seen: 0,
   })
 
-  const header = { phase: 'commit', number: 1, round: 0 } as const
+  const header = { phase: 'commit', number: 1, round: 0, state: NO_STATE } as const
   const certificate = encodeMessage(
     await certify(epoch, header, proposal, members.slice(0, epoch.quorum)),
   )
