@@ -29,12 +29,6 @@ export interface ComputeOptions extends HandleOptions {
   readonly worker?: () => Worker | NodeWorker
   /** The maximum number of workers, which are started on demand. Default: half of the CPU cores. */
   readonly workers?: number
-  /**
-   * Makes groups of more than 16 peers average first among peers with short round trips. This helps
-   * when the peers are at a few sites of equal size, and can be slower otherwise. All peers should
-   * set it. Default: false.
-   */
-  readonly clusters?: boolean
 }
 
 /**
@@ -51,8 +45,10 @@ export interface Compute extends Handle {
    * compression. With compression, a peer that joins later receives the group's average, and
    * contributes from its second call on.
    *
-   * It rejects with a `RangeError` if a value is not finite, or if the other peers' vectors have
-   * another length. They then go on without this peer.
+   * It rejects with `diverged` if a value is not finite. With compression, which is meant for the
+   * weights of a model, it also does so if the vector's norm is over five times both that of this
+   * peer's last round and the median of the others. It rejects with a `RangeError` if their vectors
+   * have another length. In each case they go on without this peer.
    *
    * @example
    * weights = await compute.average(weights, { examples: 600, waitMs: 30_000 })
@@ -74,7 +70,7 @@ export interface Compute extends Handle {
   map<Result = unknown>(
     inputs: readonly unknown[],
     task: string,
-    options?: MapOptions<Result>,
+    options?: MapOptions,
   ): Promise<Result[]>
   /**
    * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers
@@ -124,13 +120,13 @@ export interface AverageOptions extends CallOptions {
   /**
    * `'int8'`, the default, rounds the changes since the last average to 8 bits, and so sends a
    * quarter of the data. `'top'` sends only the largest changes, about 2% of the data, and keeps
-   * the rest for later rounds. `false` sends everything, and gives the exact mean.
+   * the rest for later rounds. `false` sends everything, and gives the exact mean of any values.
    */
   readonly compress?: 'int8' | 'top' | false
 }
 
 /** The options of `compute.map()`. */
-export interface MapOptions<Result = unknown> extends Transfer {
+export interface MapOptions extends Transfer {
   /**
    * How many peers must return the same result before it is accepted. A result from your own worker
    * needs no confirmation. Use 1 to trust every peer. Default: 2.
@@ -141,28 +137,17 @@ export interface MapOptions<Result = unknown> extends Transfer {
    * reload resumes the job. It requires a persistent `identity`.
    */
   readonly job?: string
-  /**
-   * Called for each result as it arrives, in any order. If a peer is caught cheating, its results
-   * are recomputed and reported again.
-   */
-  readonly onResult?: (result: Result, info: ResultInfo) => void
-}
-
-/** The second argument of `onResult`, which says where a result came from. */
-export interface ResultInfo {
-  /** The index of the input. */
-  readonly index: number
-  /**
-   * The peer that computed the result. Undefined if your own worker did, or if the result was saved
-   * before a reload.
-   */
-  readonly from: ComputePeer | undefined
 }
 
 /** The events of a `Compute` handle. */
 export interface ComputeEvents extends HandleEvents {
   /** Emitted just before a call of `average` resolves. */
   round(round: Round): void
+  /**
+   * Two groups that trained separately have met, and go on with the other group's model. This is
+   * emitted just before `average` resolves to that model, so you can still save your own.
+   */
+  replaced(info: { readonly name: string }): void
   /** Emitted when a peer has opened or closed compute. */
   peers(peers: readonly ComputePeer[]): void
   /**
@@ -185,11 +170,4 @@ export interface Round {
   readonly peers: number
   /** How many bytes of vector data this client sent. */
   readonly bytes: number
-  /** The duration of the call, including the wait for other peers. */
-  readonly ms: number
-  /**
-   * The pattern in which the peers exchanged values. An exact mean uses a ring if that avoids slow
-   * relayed links.
-   */
-  readonly schedule: 'butterfly' | 'ring'
 }

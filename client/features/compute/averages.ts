@@ -30,11 +30,13 @@ import {
   within,
 } from '../../host/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
-import { checkCount, hashParts, readVector } from './calls.ts'
+import { checkCount, describeInvalidValue, hashParts, readVector } from './calls.ts'
 import type { Peers } from './peers.ts'
 
 /** The number of base64url characters in the hash that identifies a series of rounds. */
 const TAG_LENGTH = 16
+
+const DIVERGED_HINT = 'Go back to the last average, and lower the learning rate if this repeats.'
 
 export class Averages {
   readonly #host: FeatureHost
@@ -44,12 +46,7 @@ export class Averages {
   /** The calls in progress, keyed by tag. */
   readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
 
-  constructor(
-    host: FeatureHost,
-    peers: Peers,
-    resource: Resource<ComputeEvents>,
-    reportsRoundTrips: boolean,
-  ) {
+  constructor(host: FeatureHost, peers: Peers, resource: Resource<ComputeEvents>) {
     this.#host = host
     this.#peers = peers
     this.#resource = resource
@@ -57,7 +54,6 @@ export class Averages {
     const machine = new Averaging({
       self: peers.self,
       random: Math.random,
-      reportsRoundTrips,
       linkTo: (peer) => peers.linkTo(peer),
       progressAtMs: () => peers.progressAtMs,
     })
@@ -99,6 +95,10 @@ export class Averages {
 
     checkCount('average: examples', examples, EXAMPLES_MAX)
     const vector = readVector('average', values, DATA_BYTES_MAX)
+    const problem = describeInvalidValue(vector)
+    if (problem !== undefined) {
+      throw new WaypostError('diverged', `average: ${problem}`, { hint: DIVERGED_HINT })
+    }
 
     // There is no default timeout, because the machine ends the call after a few stalled rounds.
     const limits = {
@@ -173,14 +173,16 @@ export class Averages {
       return call.reject(toError(effect.failure))
     }
 
-    const { roundNumber, peerCount, sentBytes, durationMs, schedule } = effect.report
+    const { roundNumber, peerCount, sentBytes, isReplaced } = effect.report
+    if (isReplaced) {
+      this.#resource.emit('replaced', { name: call.name })
+    }
+
     this.#resource.emit('round', {
       name: call.name,
       number: roundNumber,
       peers: peerCount,
       bytes: sentBytes,
-      ms: durationMs,
-      schedule,
     })
 
     // A round without peers completes without any I/O. Yield to the event loop, or a training loop
@@ -198,6 +200,15 @@ function toError(failure: AveragingFailure): Error {
     return new RangeError(
       `average: the vector has length ${failure.length}, but those of the other peers have ` +
         `length ${failure.groupLength}; use the same model everywhere, or give each its own name`,
+    )
+  }
+
+  if (failure.kind === 'diverged') {
+    const [norm, normMax] = [failure.norm.toPrecision(3), failure.normMax.toPrecision(3)]
+    return new WaypostError(
+      'diverged',
+      `average: the vector is far larger than the model; its norm is ${norm}, and the limit is ${normMax}`,
+      { hint: `${DIVERGED_HINT} For values other than weights, pass \`compress: false\`.` },
     )
   }
 

@@ -7,8 +7,8 @@ import { VALUE_MAX } from '../../../protocol/features/compute/limits.ts'
 import type { FeatureHost } from '../../host/index.ts'
 
 /**
- * Validates a vector and returns a copy of it, because the application may change its array during
- * the call.
+ * Checks a vector's type and length, and returns a copy of it, because the application may change
+ * its array during the call.
  */
 export function readVector(call: string, values: unknown, bytesMax: number): Vector {
   const isNumbers = Array.isArray(values) && values.every((value) => typeof value === 'number')
@@ -28,17 +28,20 @@ export function readVector(call: string, values: unknown, bytesMax: number): Vec
     })
   }
 
+  return vector
+}
+
+/** Describes the first value that is not finite or is too large, if there is one. */
+export function describeInvalidValue(vector: Vector): string | undefined {
   for (let i = 0; i < vector.length; i++) {
     // NaN fails this comparison too.
     const isInRange = Math.abs(vector[i] as number) <= VALUE_MAX
     if (!isInRange) {
-      throw new RangeError(
-        `${call}: vector[${i}] is ${vector[i]}; values must be finite, with a magnitude of at most ${VALUE_MAX}`,
-      )
+      return `vector[${i}] is ${vector[i]}; values must be finite, with a magnitude of at most ${VALUE_MAX}`
     }
   }
 
-  return vector
+  return undefined
 }
 
 export function checkCount(what: string, count: number, max: number): void {

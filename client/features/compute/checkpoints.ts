@@ -23,7 +23,7 @@ import {
   type Transfer,
   within,
 } from '../../host/index.ts'
-import { readVector } from './calls.ts'
+import { describeInvalidValue, readVector } from './calls.ts'
 import { CheckpointStore } from './checkpoint-store.ts'
 import type { Peers } from './peers.ts'
 import { REPLICATION_TIMEOUT_MS, Replicator } from './replicator.ts'
@@ -71,7 +71,13 @@ export class Checkpoints {
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
-    const data = viewAsBytes(readVector('save', values, CHECKPOINT_BYTES_MAX))
+    const vector = readVector('save', values, CHECKPOINT_BYTES_MAX)
+    const problem = describeInvalidValue(vector)
+    if (problem !== undefined) {
+      throw new RangeError(`save: ${problem}`)
+    }
+
+    const data = viewAsBytes(vector)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
 
     return this.#withLimits('save', options, async (dhtOptions) => {

@@ -34,7 +34,6 @@ export type {
   ComputePeer,
   MapOptions,
   NodeWorker,
-  ResultInfo,
   Round,
 } from './api.ts'
 
@@ -56,14 +55,14 @@ export function openCompute<Presence extends object>(
 ): Compute {
   const { waypost } = getAppRoom(room, 'openCompute')
   const resolvedOptions = readOptions(options)
-  const { worker, workers, clusters } = options
+  const { worker, workers } = options
 
   const handle = shareResource<ComputeEvents, Instance>(waypost, {
     title: `compute in '${room.name}'`,
     key: `compute ${room.name}`,
-    events: ['round', 'peers', 'mismatch'],
+    events: ['round', 'replaced', 'peers', 'mismatch'],
     // A later call must repeat the first call's values or omit them, so these lack our defaults.
-    settings: { worker, workers, clusters },
+    settings: { worker, workers },
     parent: room,
     start: (resource) =>
       createInstance(getRoomAccess(room, 'openCompute'), resource, resolvedOptions),
@@ -81,7 +80,6 @@ export function openCompute<Presence extends object>(
 interface ResolvedOptions {
   readonly startWorker: (() => Worker | NodeWorker) | undefined
   readonly workersMax: number
-  readonly isClustering: boolean
 }
 
 interface Instance {
@@ -94,7 +92,7 @@ interface Instance {
 function createInstance(
   room: RoomHandleAccess,
   resource: Resource<ComputeEvents>,
-  { startWorker, workersMax, isClustering }: ResolvedOptions,
+  { startWorker, workersMax }: ResolvedOptions,
 ): Instance {
   const host = getFeatureHost(room.waypost, 'compute')
   const offeredWorkers = startWorker === undefined ? 0 : workersMax
@@ -104,7 +102,7 @@ function createInstance(
   // While compute is open, its large transfers must not delay the application's messages.
   yieldToReliableMessages(room.waypost, peers.closeSignal)
 
-  const averages = new Averages(host, peers, resource, isClustering)
+  const averages = new Averages(host, peers, resource)
   const jobs = new Jobs(host, peers, resource)
   const checkpoints = new Checkpoints(host, peers)
 
@@ -147,11 +145,11 @@ function createHandleApi(
 
 /** Validates the options, and fills in their defaults. */
 function readOptions(options: ComputeOptions): ResolvedOptions {
-  checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
+  checkOptions('openCompute', options, ['worker', 'workers', 'timeoutMs', 'signal'])
 
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
   const defaultWorkers = Math.min(WORKERS_MAX, Math.ceil(cores / 2))
-  const { worker, workers = defaultWorkers, clusters = false } = options
+  const { worker, workers = defaultWorkers } = options
 
   if (worker !== undefined && typeof worker !== 'function') {
     throw new TypeError(
@@ -161,9 +159,5 @@ function readOptions(options: ComputeOptions): ResolvedOptions {
 
   checkCount('openCompute: workers', workers, WORKERS_MAX)
 
-  if (typeof clusters !== 'boolean') {
-    throw new TypeError('openCompute: clusters must be true or false')
-  }
-
-  return { startWorker: worker, workersMax: workers, isClustering: clusters }
+  return { startWorker: worker, workersMax: workers }
 }

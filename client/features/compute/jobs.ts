@@ -9,7 +9,7 @@ import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor
 import type { Frame } from '../../../protocol/features/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX } from '../../../protocol/features/compute/limits.ts'
 import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../../host/index.ts'
-import type { ComputeEvents, MapOptions, ResultInfo } from './api.ts'
+import type { ComputeEvents, MapOptions } from './api.ts'
 import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'
 import { type JobCall, RunningJob } from './running-job.ts'
@@ -56,9 +56,9 @@ export class Jobs {
   async map<Result>(
     values: readonly unknown[],
     task: string,
-    options: MapOptions<Result> = {},
+    options: MapOptions = {},
   ): Promise<Result[]> {
-    checkOptions('map', options, ['copies', 'job', 'onProgress', 'onResult', 'timeoutMs', 'signal'])
+    checkOptions('map', options, ['copies', 'job', 'onProgress', 'timeoutMs', 'signal'])
 
     const { copies = 2, job: jobName } = options
     checkInputsAndTask(values, task)
@@ -78,9 +78,8 @@ export class Jobs {
 
     // By default, the call times out only when results stop arriving.
     let lastResultAtMs = 0
-    const onResult = (result: Result, info: ResultInfo) => {
+    const onResult = () => {
       lastResultAtMs = nowMs()
-      options.onResult?.(result, info)
     }
 
     const limits = {
@@ -95,7 +94,7 @@ export class Jobs {
       }
 
       const call = { ...options, taskName: task, copies, inputs, signal, onResult }
-      const results = await this.#run(call, saved)
+      const results = await this.#run<Result>(call, saved)
       await saved?.delete()
 
       return results
@@ -103,9 +102,9 @@ export class Jobs {
   }
 
   /** Runs the tasks that have no saved result, and resolves to all results in order. */
-  async #run<Result>(call: JobCall<Result>, saved: SavedResults | undefined): Promise<Result[]> {
+  async #run<Result>(call: JobCall, saved: SavedResults | undefined): Promise<Result[]> {
     const savedResults = (await saved?.list()) ?? new Map<number, Uint8Array>()
-    const job = new RunningJob(this.#peers, this.#resource, call, saved)
+    const job = new RunningJob<Result>(this.#peers, this.#resource, call, saved)
     this.#running.set(job.id, job)
 
     try {

@@ -1,7 +1,7 @@
 // Runs one call of `compute.map`, a *job* with one *task* for each input. The job machine
 // (protocol/features/compute/tasks) assigns the tasks to peers, and compares the results of the
 // peers that run the same task. This class sends the tasks, collects the accepted results, and
-// calls the application's callbacks.
+// reports the progress.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
@@ -23,13 +23,15 @@ import type { SavedResults } from './saved-results.ts'
 const REASON_LENGTH_MAX = 1_000
 
 /** The checked arguments of `map`. The inputs are encoded as CBOR. */
-export interface JobCall<Result> extends MapOptions<Result> {
+export interface JobCall extends MapOptions {
   /** The name of the function that the workers run for each input. */
   readonly taskName: string
   /** How many peers must run each task and agree on its result. */
   readonly copies: number
   readonly inputs: readonly Uint8Array[]
   readonly signal: AbortSignal
+  /** Called for each accepted result, so that a job that makes progress does not time out. */
+  onResult(): void
 }
 
 export class RunningJob<Result> {
@@ -37,7 +39,7 @@ export class RunningJob<Result> {
   readonly id = randomU32(Math.random)
   readonly #peers: Peers
   readonly #resource: Resource<ComputeEvents>
-  readonly #call: JobCall<Result>
+  readonly #call: JobCall
   readonly #saved: SavedResults | undefined
   /** The accepted results, by the index of their input. */
   readonly #results = new Map<number, Result>()
@@ -52,7 +54,7 @@ export class RunningJob<Result> {
   constructor(
     peers: Peers,
     resource: Resource<ComputeEvents>,
-    call: JobCall<Result>,
+    call: JobCall,
     saved: SavedResults | undefined,
   ) {
     this.#peers = peers
@@ -66,10 +68,10 @@ export class RunningJob<Result> {
     const { inputs, copies, signal, onProgress } = this.#call
 
     for (const [index, data] of savedResults) {
-      this.#addResult(index, data, undefined)
+      this.#addResult(index, data)
     }
 
-    // The application can abort from within each of its callbacks.
+    // The application can abort from within its callback.
     signal.throwIfAborted()
     onProgress?.(inputs.length === 0 ? 1 : this.#results.size / inputs.length)
     signal.throwIfAborted()
@@ -80,7 +82,7 @@ export class RunningJob<Result> {
       try {
         this.#perform(effect)
       } catch (error) {
-        this.#finished.reject(error) // One of the application's callbacks threw.
+        this.#finished.reject(error) // A result could not be decoded or sent.
       }
     })
 
@@ -119,7 +121,7 @@ export class RunningJob<Result> {
         return this.#assign(effect.peer, effect.index)
 
       case 'accept':
-        this.#addResult(effect.index, effect.data, this.#assignees.get(effect.peer))
+        this.#addResult(effect.index, effect.data)
         return this.#reportProgressAfter(this.#saved?.save(effect.index, effect.data))
 
       // The machine no longer trusts a result that it had accepted.
@@ -159,10 +161,9 @@ export class RunningJob<Result> {
     this.#peers.send(peer, { kind: 'cancelJob', job: this.id })
   }
 
-  #addResult(index: number, data: Uint8Array, from: ComputePeer | undefined): void {
-    const result = decodeCbor(data)[0] as Result
-    this.#results.set(index, result)
-    this.#call.onResult?.(result, { index, from })
+  #addResult(index: number, data: Uint8Array): void {
+    this.#results.set(index, decodeCbor(data)[0] as Result)
+    this.#call.onResult()
   }
 
   /** Waits for the change to be saved, so that progress never counts what a reload would lose. */

@@ -8,13 +8,13 @@ import {
   type Frame,
   tryDecodeFrame,
 } from '../../../protocol/features/compute/frames.ts'
-import { DATA_BYTES_MAX } from '../../../protocol/features/compute/limits.ts'
+import { DATA_BYTES_MAX, HISTORY_ROUNDS_MAX } from '../../../protocol/features/compute/limits.ts'
 
 /**
  * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the
  * stream.
  */
-export const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
+export const FRAME_BYTES_MAX = DATA_BYTES_MAX + 4 * HISTORY_ROUNDS_MAX + KIB
 const LENGTH_BYTES = 4
 /** For data below this size, a copy is cheaper than a second write. */
 const SMALL_DATA_BYTES = KIB

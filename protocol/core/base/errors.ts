@@ -39,6 +39,7 @@ type FeatureCode =
   | 'removed'
   | 'deleted'
   | 'discarded'
+  | 'diverged'
   | 'invalid-url'
   | 'read-only'
   | 'damaged'

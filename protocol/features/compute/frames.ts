@@ -3,7 +3,7 @@
 // the fields listed in `FRAME`. Peers are identified by their connection ids.
 
 import * as t from '../../core/base/formats/codec.ts'
-import { PEERS_MAX } from './limits.ts'
+import { HISTORY_ROUNDS_MAX, PEERS_MAX } from './limits.ts'
 
 export const TRACE_ID_BYTES = 16
 /** The `baseHash` of a peer or a group that has no previous average yet. */
@@ -11,6 +11,14 @@ export const NO_BASE_HASH = ''
 
 const text = t.sized(t.text)
 const perPeer = <Value>(item: t.Codec<Value>) => t.list(item, { max: PEERS_MAX, count: t.u16 })
+const float32 = t.checked(
+  t.mapped(
+    t.u32,
+    (bits) => new Float32Array(Uint32Array.of(bits).buffer)[0]!,
+    (value) => new Uint32Array(Float32Array.of(value).buffer)[0]!,
+  ),
+  Number.isFinite,
+)
 
 const FRAME = t.union({
   announce: {
@@ -43,12 +51,14 @@ const FRAME = t.union({
     baseHash: text,
     /** How many rounds of two or more peers have gone into that base. */
     sharedRounds: t.u32,
+    /** The Euclidean norm of the vector, or 0 in an exact round. See averaging/divergence.ts. */
+    norm: float32,
+    /** The norm of the sender's base or of its last accepted vector, whichever is larger. */
+    previousNorm: float32,
     // The remaining fields describe the sender's links. What it has not measured yet is 0.
     uplinkKbps: t.u32,
     slowestRoundTripMs: t.u16,
     relayedLinks: perPeer(t.record({ peer: text, kbps: t.u32 })),
-    /** Empty unless the application wants nearby peers to be grouped together. */
-    roundTrips: perPeer(t.record({ peer: text, ms: t.u16 })),
   },
   /** Answers `cancelReady`, so that a peer that has given up on us knows that we are back. */
   coordinatorAlive: { tag: text },
@@ -85,6 +95,8 @@ const FRAME = t.union({
   },
   /** The answer to `ready` if the other peers' vectors have another length, which it names. */
   wrongLength: { tag: text, ticket: t.u32, vectorLength: t.u32 },
+  /** The answer to `ready` if the vector's norm is above the limit that this frame names. */
+  diverged: { tag: text, ticket: t.u32, normMax: float32 },
   /** Carries a segment of the vector from one member to another. */
   values: {
     tag: text,
@@ -97,7 +109,12 @@ const FRAME = t.union({
   },
   baseRequest: { tag: text, baseHash: text },
   /** Answers `baseRequest`. `data` is empty if the sender no longer has that base. */
-  baseData: { tag: text, data: t.rest },
+  baseData: {
+    tag: text,
+    /** The `groupId` of each round that led to this base, oldest first. */
+    history: t.list(t.u32, { max: HISTORY_ROUNDS_MAX, count: t.u16 }),
+    data: t.rest,
+  },
 
   // Tasks. A *job* is a batch of tasks, and `index` is a task's position in it.
 

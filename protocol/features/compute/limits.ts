@@ -14,10 +14,15 @@ export const PEERS_MAX = 256
 // ---- averaging ----------------------------------------------------------------------------------
 
 /**
- * Maximum magnitude of a vector element. Larger values could overflow a float32 when summed. They
- * cause a RangeError.
+ * Maximum magnitude of a vector element. Larger values could overflow a float32 when summed.
+ * `average` rejects them with `diverged`, and `save` with a RangeError.
  */
 export const VALUE_MAX = 1e30
+/**
+ * A base lists this many of the rounds that led to it. A peer that has missed more cannot find its
+ * last round among them, and so reports that its model was replaced.
+ */
+export const HISTORY_ROUNDS_MAX = 1_024
 /** How long a call waits for the other peers by default, as they may have stopped averaging. */
 export const WAIT_MS_DEFAULT = 10_000
 /** A day is longer than any step of training, and fits a timer. More causes a RangeError. */

@@ -1,7 +1,7 @@
 // Groups peers by round-trip time, using agglomerative hierarchical clustering with complete
 // linkage. Every peer starts as a cluster of its own, and the two clusters whose most distant
 // members are closest are merged, again and again. Overlays choose their hubs from the resulting
-// clusters, and the compute feature arranges the rows of its averaging grid by them.
+// clusters.
 
 interface Cluster<Item> {
   /** The position of the cluster's first item in the input. */
@@ -12,9 +12,8 @@ interface Cluster<Item> {
 }
 
 /**
- * Returns clusters in which no two items are more than `diameterMs` apart. Items that were merged
- * early stay next to each other, so with an infinite diameter, the one remaining cluster lists all
- * items ordered by proximity. `roundTripMs` must be symmetric.
+ * Returns clusters in which no two items are more than `diameterMs` apart. `roundTripMs` must be
+ * symmetric.
  */
 export function clusterByRoundTrip<Item>(
   items: readonly Item[],

@@ -13,6 +13,7 @@ it('assigns no task of a job that is aborted in its first progress callback', as
     copies: 1,
     inputs: [NO_BYTES],
     signal: aborting.signal,
+    onResult() {},
     onProgress: () => aborting.abort(new Error('cancelled')),
   }
 

@@ -137,10 +137,6 @@ it('explains how to fix invalid arguments', async () => {
     [async () => openCompute(clients[0] as never).ready, 'must be a room'],
     [async () => openCompute(rooms[0]!, { workers: 3 }).ready, 'is already open with'],
     [
-      async () => openCompute(rooms[0]!, { clusters: 'on' as never }).ready,
-      'must be true or false',
-    ],
-    [
       async () => openCompute(rooms[0]!, { worker: {} as never }).ready,
       'worker must be a function',
     ],

@@ -91,7 +91,7 @@ it('either rejects arbitrary bytes, or decodes them to a frame that encodes to t
 it('reads frames from a stream that splits them at arbitrary points', async () => {
   const frames: Frame[] = [
     { kind: 'heartbeat' },
-    { kind: 'baseData', tag: 'é', data: new Uint8Array(2_000).fill(7) },
+    { kind: 'baseData', tag: 'é', history: [1, 2], data: new Uint8Array(2_000).fill(7) },
   ]
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>({
     transform(chunk, controller) {

@@ -15,8 +15,6 @@ declare global {
     /** The ids of peers that were caught returning wrong results. */
     readonly liars: string[]
     readonly progress: number[]
-    /** How many results have been computed since the page was loaded. */
-    computed: number
   }
 }
 
@@ -48,7 +46,6 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
         rounds: [],
         liars: [],
         progress: [],
-        computed: 0,
       }
 
       compute.on('round', (round) => computing.rounds.push(round))
@@ -157,8 +154,6 @@ function squares(page: Page, count: number, taskMs: number) {
       return computing.compute.map<number>(inputs, 'square', {
         job: 'squares',
         onProgress: (fraction) => computing.progress.push(fraction),
-        // Saved results are reported before the first progress event, so they are not counted here.
-        onResult: () => computing.progress.length > 0 && computing.computed++,
       })
     },
     [count, taskMs] as const,
@@ -216,7 +211,8 @@ export async function mapTogether(
     shownBeforeReload: before.shown,
     shownAfterReload: after.progress[0]!,
     shownAtEnd: after.progress.at(-1)!,
-    computedAfterReload: after.computed,
+    // The first report counts the saved results, and each further one a new result.
+    computedAfterReload: after.progress.length - 1,
     liarCaught: caught.includes(liarId),
     othersAccused: caught.filter((id) => id !== liarId).length,
   }

@@ -15,7 +15,7 @@ import type {
 } from '../../../protocol/features/compute/averaging/types.ts'
 import { encodeFrame, tryDecodeFrame } from '../../../protocol/features/compute/frames.ts'
 import { WAIT_MS_DEFAULT } from '../../../protocol/features/compute/limits.ts'
-import { type Latency, seededLatency } from '../../sim/latency.ts'
+import { seededLatency } from '../../sim/latency.ts'
 import { World } from '../../sim/simulator.ts'
 
 const UPLINK_KBPS = 20_000
@@ -33,6 +33,9 @@ const toCompression = (compress: Compress): Compression => compress || 'none'
 
 export interface Outcome extends RoundReport {
   readonly vector: Vector
+  /** Includes the wait for the other peers. */
+  readonly durationMs: number
+  readonly schedule: 'butterfly' | 'ring'
 }
 
 export interface Node {
@@ -47,13 +50,9 @@ export interface Node {
   examples?: number
   /** Until then, the node's thread is blocked, and frames wait for it. */
   busyUntilMs?: number
+  calledAtMs: number
   uplinkFreeAtMs: number
   sentBytes: number
-}
-
-interface WorldOptions {
-  readonly latency?: Latency
-  readonly clusters?: boolean
 }
 
 export class AveragingWorld {
@@ -66,18 +65,13 @@ export class AveragingWorld {
   waitMs = WAIT_MS_DEFAULT
   readonly #latency
   readonly #compress: Compress
-  readonly #clusters: boolean
   #count = 0
+  /** That of the latest group. */
+  #schedule: Outcome['schedule'] = 'butterfly'
 
-  constructor(
-    size: number,
-    compress: Compress,
-    seed: number | string = 1,
-    { latency, clusters = false }: WorldOptions = {},
-  ) {
-    this.#clusters = clusters
+  constructor(size: number, compress: Compress, seed: number | string = 1) {
     this.world = new World(seed)
-    this.#latency = latency ?? seededLatency(this.world.random('map'))
+    this.#latency = seededLatency(this.world.random('map'))
     this.#compress = compress
 
     for (let i = 0; i < size; i++) {
@@ -107,12 +101,11 @@ export class AveragingWorld {
       self: name,
       random: () => random.unit(),
       linkTo,
-      reportsRoundTrips: this.#clusters,
       progressAtMs: () => this.progressAtMs,
     })
 
     const runner = new MachineRunner(machine, (effect) => this.#perform(node, effect), time)
-    const node: Node = { name, machine, runner, outcomes: [], uplinkFreeAtMs: 0, sentBytes: 0 }
+    const node: Node = { name, machine, runner, outcomes: [], calledAtMs: 0, uplinkFreeAtMs: 0, sentBytes: 0 }
 
     for (const other of this.all) {
       other.runner.dispatch({ kind: 'peer', peer: name, isPresent: true })
@@ -136,6 +129,7 @@ export class AveragingWorld {
 
   average(node: Node, vector: ArrayLike<number>, done?: Node['done']): void {
     node.done = done
+    node.calledAtMs = this.world.nowMs
     node.runner.dispatch({
       kind: 'average',
       tag: TAG,
@@ -183,12 +177,17 @@ export class AveragingWorld {
       return
     }
 
-    const outcome = { ...effect.report, vector: effect.vector }
+    const durationMs = this.world.nowMs - node.calledAtMs
+    const outcome = { ...effect.report, vector: effect.vector, durationMs, schedule: this.#schedule }
     node.outcomes.push(outcome)
     node.done?.(outcome)
   }
 
   #send(node: Node, to: string, original: AveragingFrame): void {
+    if (original.kind === 'group') {
+      this.#schedule = original.isRing ? 'ring' : 'butterfly'
+    }
+
     const { name: from } = node
     if (to === from) {
       return node.runner.dispatch({ kind: 'frame', from, frame: original })

@@ -1,9 +1,10 @@
 // A round of averaging yields only the mean change since the group's previous average, the *base*.
 // A member that lacks the base downloads it during the round, from one holder at a time. round.ts
-// drives the download, and checks the hash of what arrives.
+// drives the download.
 
 import type { Frame } from '../frames.ts'
 import { decodeValues } from './compression.ts'
+import type { Base } from './start-exchange.ts'
 import { stallDeadlineMs } from './timeouts.ts'
 import type { AveragingContext, Vector } from './types.ts'
 
@@ -12,7 +13,7 @@ interface Attempt {
   readonly from: string
   readonly beganAtMs: number
   /** Set once the base has arrived, while its hash is being checked. */
-  vector?: Vector
+  received?: Omit<Base, 'hash'>
 }
 
 export class BaseDownload {
@@ -72,30 +73,34 @@ export class BaseDownload {
    * Decodes a received base of `length` values, and emits the effect that hashes it. Returns false
    * if we were not waiting for this peer.
    */
-  receive(from: string, data: Uint8Array, length: number): boolean {
+  receive(from: string, { data, history }: Frame<'baseData'>, length: number): boolean {
     const attempt = this.#attempt
-    if (attempt?.from !== from || attempt.vector !== undefined) {
+    if (attempt?.from !== from || attempt.received !== undefined) {
       return false
     }
 
     const vector = decodeValues(data, length, 'none')
     if (vector === undefined) {
-      this.endAttempt()
+      this.#attempt = undefined
     } else {
-      attempt.vector = vector
+      attempt.received = { vector, history }
       this.#context.emit({ kind: 'hash', tag: this.#group.tag, vector })
     }
 
     return true
   }
 
-  /** True if this vector is the one whose hash we are waiting for. */
-  isChecking(vector: Vector): boolean {
-    return this.#attempt?.vector === vector
-  }
+  /**
+   * Takes the hash of a received vector, and returns the base if it is the group's. After a wrong
+   * one, `advance` asks the next holder.
+   */
+  onHashComputed(vector: Vector, hash: string): Base | undefined {
+    const received = this.#attempt?.received
+    if (received?.vector !== vector) {
+      return undefined
+    }
 
-  /** Gives up on the current member, so that `advance` asks the next one. */
-  endAttempt(): void {
     this.#attempt = undefined
+    return hash === this.#group.baseHash ? { ...received, hash } : undefined
   }
 }

@@ -37,7 +37,6 @@ const ONLY_SENDER = 1
 const NOBODY = 0
 
 export class Butterfly implements Exchange {
-  readonly schedule = 'butterfly'
   readonly #context: AveragingContext
   readonly #setup: ExchangeSetup
   readonly #layout: Layout

@@ -7,6 +7,7 @@
 import { BoundedMap } from '../../../core/base/containers/bounded-map.ts'
 import { randomU32 } from '../../../core/base/machine-interface.ts'
 import { type Frame, NO_BASE_HASH } from '../frames.ts'
+import { normMaxOf } from './divergence.ts'
 import { orderMembers } from './grid.ts'
 import { planRound } from './plan.ts'
 import { gatherMs } from './timeouts.ts'
@@ -33,7 +34,7 @@ type Holder = Pick<ReadyPeer, 'peer' | 'baseHash' | 'lastRound' | 'sharedRounds'
 /** The preparation of the next group of one tag. */
 interface Gathering {
   readonly ready: Map<string, ReadyPeer & { readonly waitsUntilMs: number }>
-  /** The answers to `baseQuery`. They count only if none of the ready peers has a base. */
+  /** Holders that will not be members. They count only if none of the ready peers has a base. */
   readonly offers: Map<string, Holder>
 }
 
@@ -126,7 +127,7 @@ export class Coordinator {
     return known.filter((peer) => this.#isPresent(peer) && !skippedCoordinators.has(peer))
   }
 
-  /** Refuses the vectors that have the wrong length, and forms a group from the others. */
+  /** Refuses the vectors that have the wrong length or have diverged, and groups the others. */
   #closeGathering(tag: string, gathering: Gathering): void {
     const vectorLength = this.#chooseLength(tag, gathering)
     this.#gatherings.delete(tag)
@@ -139,8 +140,35 @@ export class Coordinator {
       }
     }
 
+    this.#refuseDiverged(tag, vectorLength, gathering)
+
     if (gathering.ready.size > 0) {
       this.#formGroup(tag, vectorLength, gathering)
+    }
+  }
+
+  #refuseDiverged(tag: string, vectorLength: number, gathering: Gathering): void {
+    // Once there is a base, the vector of a newcomer does not count, however large it is.
+    const isFirstRound = findHolders(gathering, vectorLength).length === 0
+    const contributors = [...gathering.ready.values()].filter(
+      ({ baseHash }) => isFirstRound || baseHash !== NO_BASE_HASH,
+    )
+
+    for (const contributor of contributors) {
+      const { peer, ticket, norm, baseHash } = contributor
+      const normMax = normMaxOf(contributor, contributors)
+      if (norm <= normMax) {
+        continue
+      }
+
+      const frame = { kind: 'diverged', tag, ticket, normMax } as const
+      this.#context.emit({ kind: 'send', to: peer, frame })
+      gathering.ready.delete(peer)
+
+      // Its base is still sound, and may be the only one for the newcomers.
+      if (baseHash !== NO_BASE_HASH) {
+        gathering.offers.set(peer, contributor)
+      }
     }
   }
 

@@ -29,6 +29,8 @@ interface VectorDescription {
   /** The hash of the previous average, if we have one. */
   readonly baseHash: string
   readonly sharedRounds: number
+  readonly norm: number
+  readonly previousNorm: number
 }
 
 export class GroupRequest {
@@ -109,7 +111,7 @@ export class GroupRequest {
     emit({ kind: 'send', to: coordinator, frame: this.#readyFrame() })
   }
 
-  isAnsweredBy(from: string, answer: Frame<'group' | 'wrongLength'>): boolean {
+  isAnsweredBy(from: string, answer: Frame<'group' | 'wrongLength' | 'diverged'>): boolean {
     return answer.ticket === this.#ticket && this.#contacted.includes(from)
   }
 
@@ -133,15 +135,10 @@ export class GroupRequest {
 
   /** Describes our vector and our links, from which the coordinator plans the round. */
   #readyFrame(): Frame<'ready'> {
-    const { peers, linkTo, reportsRoundTrips } = this.#context
+    const { peers, linkTo } = this.#context
     const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
 
     const slowestMs = Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))
-    const measured = reportsRoundTrips ? links.filter(({ roundTripMs }) => roundTripMs > 0) : []
-    const roundTrips = measured.map(({ peer, roundTripMs }) => ({
-      peer,
-      ms: Math.min(ROUND_TRIP_MS_MAX, Math.ceil(roundTripMs)),
-    }))
 
     // From these, the coordinator decides whether a small group should pass its values in a ring.
     const relayedLinks = links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX)
@@ -153,7 +150,6 @@ export class GroupRequest {
       uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
       slowestRoundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
       relayedLinks,
-      roundTrips,
     }
   }
 }

@@ -19,7 +19,6 @@ import type {
 import { addInPlace, scaleInPlace, shareOf } from './vectors.ts'
 
 export class Ring implements Exchange {
-  readonly schedule = 'ring'
   readonly #beganAtMs: number
   readonly #context: AveragingContext
   readonly #setup: ExchangeSetup

@@ -6,9 +6,10 @@
 // hash, and a peer that lacks the group's base downloads it during the exchange.
 
 import { type Frame, NO_BASE_HASH } from '../frames.ts'
+import { HISTORY_ROUNDS_MAX } from '../limits.ts'
 import { BaseDownload } from './base-download.ts'
 import { type Base, type RoundSetup, startExchange } from './start-exchange.ts'
-import type { AveragingContext, Exchange, Schedule, Vector } from './types.ts'
+import type { AveragingContext, Exchange, Vector } from './types.ts'
 import { addInPlace } from './vectors.ts'
 
 export type RoundStatus =
@@ -28,7 +29,7 @@ type Phase =
 type BaseState =
   | { readonly kind: 'unneeded' }
   | { readonly kind: 'downloading'; readonly download: BaseDownload }
-  | { readonly kind: 'held'; readonly vector: Vector }
+  | { readonly kind: 'held'; readonly base: Base }
 
 export class Round {
   readonly group: Frame<'group'>
@@ -46,11 +47,6 @@ export class Round {
     this.#baseState = findBase(context, setup)
   }
 
-  /** The name of the algorithm by which the group exchanges its values. */
-  get schedule(): Schedule {
-    return this.#exchange.schedule
-  }
-
   get wakeAtMs(): number {
     const exchangeAtMs = this.#phase.kind === 'exchanging' ? this.#exchange.wakeAtMs : Infinity
     return Math.min(exchangeAtMs, this.#download?.wakeAtMs ?? Infinity)
@@ -60,14 +56,20 @@ export class Round {
     return this.#baseState.kind === 'downloading' ? this.#baseState.download : undefined
   }
 
+  /** The history that this round continues. A peer that goes on alone continues its own. */
+  get #earlierRounds(): readonly number[] {
+    const base = this.#baseState.kind === 'held' ? this.#baseState.base : this.#setup.bases[0]
+    return base?.history ?? []
+  }
+
   /** Returns false if the frame is for another round, or is not expected from this peer. */
   receiveValues(from: string, frame: Frame<'values'>): boolean {
     return frame.groupId === this.group.groupId && this.#exchange.receive(from, frame)
   }
 
   /** Returns false if we are not waiting for a base from this peer. */
-  receiveBase(from: string, data: Uint8Array): boolean {
-    return this.#download?.receive(from, data, this.#setup.vector.length) === true
+  receiveBase(from: string, frame: Frame<'baseData'>): boolean {
+    return this.#download?.receive(from, frame, this.#setup.vector.length) === true
   }
 
   /** Answers the effect `hash`, which is emitted for our result and for each downloaded base. */
@@ -76,22 +78,13 @@ export class Round {
     const isOurResult = phase.kind === 'hashing' && vector === phase.result
 
     if (isOurResult) {
-      this.#end({ kind: 'newBase', base: { vector, hash }, residual: phase.residual })
-    } else {
-      this.#checkDownloadedBase(vector, hash)
-    }
-  }
-
-  /** Keeps the base if it is the group's. Otherwise the download goes on to ask the next peer. */
-  #checkDownloadedBase(vector: Vector, hash: string): void {
-    const download = this.#download
-    if (!download?.isChecking(vector)) {
-      return
+      const history = [...this.#earlierRounds, this.group.groupId].slice(-HISTORY_ROUNDS_MAX)
+      return this.#end({ kind: 'newBase', base: { vector, hash, history }, residual: phase.residual })
     }
 
-    download.endAttempt()
-    if (hash === this.group.baseHash) {
-      this.#baseState = { kind: 'held', vector }
+    const base = this.#download?.onHashComputed(vector, hash)
+    if (base !== undefined) {
+      this.#baseState = { kind: 'held', base }
     }
   }
 
@@ -137,7 +130,7 @@ export class Round {
   #startHashingResult(mean: Vector, residual: Vector | undefined): void {
     const result = mean
     if (this.#baseState.kind === 'held') {
-      addInPlace(result, this.#baseState.vector)
+      addInPlace(result, this.#baseState.base.vector)
     }
 
     this.#phase = { kind: 'hashing', result, residual }
@@ -160,5 +153,5 @@ function findBase(context: AveragingContext, { group, compression, bases }: Roun
   const held = bases.find(({ hash }) => hash === group.baseHash)
   return held === undefined
     ? { kind: 'downloading', download: new BaseDownload(context, group) }
-    : { kind: 'held', vector: held.vector }
+    : { kind: 'held', base: held }
 }

@@ -23,7 +23,7 @@ import type {
   FrameForMember,
   Vector,
 } from './types.ts'
-import { shareOf } from './vectors.ts'
+import { normOf, shareOf } from './vectors.ts'
 
 /** Within one round or pause, a peer may download the base again only after this long. */
 const SERVE_AGAIN_MS = 30_000
@@ -37,7 +37,6 @@ interface AwaitingGroup {
 type CallState = AwaitingGroup | { readonly kind: 'inRound'; readonly round: Round }
 
 interface Call extends AverageRequest {
-  readonly beganAtMs: number
   attempts: number
   sentBytes: number
   state: CallState
@@ -57,6 +56,11 @@ export class Series {
    * it or it arrived late. It is added to our next contribution.
    */
   #residual: Residual | undefined
+  /**
+   * The norm of the base or of our last contributed vector, whichever is larger. Ours is far larger
+   * if we are the only peer that changes a model of zeros.
+   */
+  #previousNorm = 0
   /** When each peer has downloaded the base, since our last round began. */
   readonly #servedAtMs = new Map<string, number>()
   #lastRoundNumber = 0
@@ -83,7 +87,6 @@ export class Series {
   begin(request: AverageRequest): void {
     this.#call = {
       ...request,
-      beganAtMs: this.#context.nowMs,
       attempts: 1,
       sentBytes: 0,
       state: this.#requestGroup(request),
@@ -118,16 +121,13 @@ export class Series {
         return true
 
       case 'wrongLength':
+      case 'diverged':
         if (state.kind !== 'awaitingGroup' || !state.request.isAnsweredBy(from, frame)) {
           return false
         }
 
         state.request.onAnswered(from)
-        this.#reject({
-          kind: 'wrongLength',
-          length: call.vector.length,
-          groupLength: frame.vectorLength,
-        })
+        this.#reject(toFailure(frame, call.vector))
         return true
 
       case 'group':
@@ -140,7 +140,7 @@ export class Series {
         return state.round.receiveValues(from, frame)
 
       case 'baseData':
-        return state.kind === 'inRound' && state.round.receiveBase(from, frame.data)
+        return state.kind === 'inRound' && state.round.receiveBase(from, frame)
     }
   }
 
@@ -189,15 +189,21 @@ export class Series {
 
   #requestGroup({ vector, examples, waitMs }: AverageRequest): AwaitingGroup {
     const { length } = vector
+    const [base] = this.#basesFor(vector)
+    const isExact = this.#compression === 'none'
+
     const request = new GroupRequest(this.#context, {
       tag: this.#tag,
       lastRound: this.#lastRoundNumber,
       vectorLength: length,
       examples,
       waitMs,
-      isExact: this.#compression === 'none',
-      baseHash: this.#basesFor(vector)[0]?.hash ?? NO_BASE_HASH,
+      isExact,
+      baseHash: base?.hash ?? NO_BASE_HASH,
       sharedRounds: this.#sharedRounds,
+      // An exact mean is for any values, so no vector is too large for it.
+      norm: isExact ? 0 : normOf(vector),
+      previousNorm: base === undefined ? 0 : this.#previousNorm,
     })
 
     return { kind: 'awaitingGroup', request, earlyValues: new EarlyValues(length) }
@@ -253,16 +259,28 @@ export class Series {
         return this.#retry(call)
 
       case 'exactMean':
-        return this.#resolve(call, round, status.mean)
+        return this.#resolve(call, round, status.mean, false)
 
       case 'newBase':
-        this.#bases = [status.base, ...this.#basesFor(call.vector).slice(0, 1)]
-        this.#residual = status.residual && {
-          values: status.residual,
-          share: shareOf(round.group, this.#context.self),
-        }
-        return this.#resolve(call, round, status.base.vector.slice())
+        return this.#adoptBase(call, round, status.base, status.residual)
     }
+  }
+
+  #adoptBase(call: Call, round: Round, base: Base, residual: Vector | undefined): void {
+    const [previous] = this.#basesFor(call.vector)
+    const hasContributed = previous !== undefined || round.group.baseHash === NO_BASE_HASH
+
+    // If we have only missed some rounds, the new base still descends from our last one.
+    const isReplaced = previous !== undefined && !base.history.includes(previous.history.at(-1)!)
+
+    this.#bases = previous === undefined ? [base] : [base, previous]
+    this.#previousNorm = Math.max(normOf(base.vector), hasContributed ? normOf(call.vector) : 0)
+    this.#residual = residual && {
+      values: residual,
+      share: shareOf(round.group, this.#context.self),
+    }
+
+    this.#resolve(call, round, base.vector.slice(), isReplaced)
   }
 
   #retry(call: Call): void {
@@ -279,7 +297,7 @@ export class Series {
     this.#context.emit({ kind: 'reject', tag: this.#tag, failure })
   }
 
-  #resolve({ sentBytes, beganAtMs }: Call, { group, schedule }: Round, vector: Vector): void {
+  #resolve({ sentBytes }: Call, { group }: Round, vector: Vector, isReplaced: boolean): void {
     this.#call = undefined
     this.#lastRoundNumber = group.round
     this.#sharedRounds = group.sharedRounds
@@ -288,8 +306,7 @@ export class Series {
       roundNumber: group.round,
       peerCount: group.members.length,
       sentBytes,
-      durationMs: this.#context.nowMs - beganAtMs,
-      schedule,
+      isReplaced,
     }
 
     this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
@@ -307,6 +324,7 @@ export class Series {
     this.#send(peer, {
       kind: 'baseData',
       tag: this.#tag,
+      history: base?.history ?? [],
       data: base === undefined ? NO_BYTES : viewAsBytes(base.vector),
     })
   }
@@ -318,4 +336,10 @@ export class Series {
 
     this.#context.emit({ kind: 'send', to, frame })
   }
+}
+
+function toFailure(refusal: Frame<'wrongLength' | 'diverged'>, vector: Vector): AveragingFailure {
+  return refusal.kind === 'diverged'
+    ? { kind: 'diverged', norm: normOf(vector), normMax: refusal.normMax }
+    : { kind: 'wrongLength', length: vector.length, groupLength: refusal.vectorLength }
 }

@@ -22,6 +22,8 @@ import { addInPlace, shareOf, subtractInPlace } from './vectors.ts'
 export interface Base {
   readonly vector: Vector
   readonly hash: string
+  /** The ids of the groups whose rounds led to this base, oldest first. */
+  readonly history: readonly number[]
 }
 
 /** The part of our previous contribution that did not reach the mean. */
@@ -95,10 +97,9 @@ function prepareCompressed(setup: RoundSetup, self: string): Omit<ExchangeSetup,
   return { compression, contribution, contributes: true }
 }
 
-/** In a group of one, the mean is our contribution. That is a butterfly with nothing to send. */
+/** In a group of one, the mean is our contribution. */
 function exchangeWithNobody(vector: Vector): Exchange {
   return {
-    schedule: 'butterfly',
     wakeAtMs: Infinity,
     receive: () => false,
     advance: () => ({ kind: 'done', mean: vector }),

@@ -11,12 +11,10 @@ import type { SkippedCoordinators } from './skipped-coordinators.ts'
 /** 8 bits per value, only the largest values, or no compression. See compression.ts. */
 export type Compression = 'int8' | 'top' | 'none'
 export type Vector = Float32Array<ArrayBuffer>
-/** In a butterfly, every member sends to every other. In a ring, each sends to its neighbour. */
-export type Schedule = 'butterfly' | 'ring'
 
 export type FrameForCoordinator = Frame<'ready' | 'cancelReady' | 'baseOffer'>
 export type FrameForMember = Frame<
-  'coordinatorAlive' | 'group' | 'wrongLength' | 'values' | 'baseRequest' | 'baseData'
+  'coordinatorAlive' | 'group' | 'wrongLength' | 'diverged' | 'values' | 'baseRequest' | 'baseData'
 >
 export type AveragingFrame = FrameForCoordinator | FrameForMember | Frame<'baseQuery'>
 
@@ -34,11 +32,6 @@ export interface AveragingConfig {
   readonly self: string
   readonly random: Random
   linkTo(peer: string): LinkQuality
-  /**
-   * Whether to report round trips to the coordinator, so that it can have nearby peers
-   * exchange values with each other in a large group.
-   */
-  readonly reportsRoundTrips: boolean
   /**
    * Returns when a chunk of a large frame last arrived. The machine uses this to tell a slow
    * connection from a stalled one.
@@ -60,6 +53,7 @@ export type AveragingFailure =
   /** Too many rounds in a row have failed. */
   | { readonly kind: 'roundsFailed' }
   | { readonly kind: 'wrongLength'; readonly length: number; readonly groupLength: number }
+  | { readonly kind: 'diverged'; readonly norm: number; readonly normMax: number }
 
 export type AveragingInput =
   /** A peer has started or stopped taking part in the room's computations. */
@@ -80,14 +74,14 @@ export type AveragingInput =
     }
   | { readonly kind: 'wake' }
 
-/** Describes a completed round. The bytes and the duration include any failed attempts at it. */
+/** Describes a completed round. The bytes include any failed attempts at it. */
 export interface RoundReport {
   readonly roundNumber: number
   readonly peerCount: number
   /** Counts only vector data. */
   readonly sentBytes: number
-  readonly durationMs: number
-  readonly schedule: Schedule
+  /** True if the result does not descend from our previous one, but from another group's. */
+  readonly isReplaced: boolean
 }
 
 export type AveragingEffect =
@@ -145,7 +139,6 @@ export type ExchangeStatus =
 
 /** One member's side of the algorithm with which a group computes the mean of its vectors. */
 export interface Exchange {
-  readonly schedule: Schedule
   readonly wakeAtMs: number
   /** Returns false if the values are invalid, or not expected from this peer. */
   receive(from: string, values: StepValues): boolean

@@ -10,6 +10,16 @@ export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0
 }
 
+/** Returns the Euclidean norm. */
+export function normOf(values: Vector): number {
+  let sum = 0
+  for (let i = 0; i < values.length; i++) {
+    sum += values[i]! * values[i]!
+  }
+
+  return Math.sqrt(sum)
+}
+
 /** Adds the values, multiplied by `factor`, to `to`. */
 export function addInPlace(to: Vector, values: Vector, factor = 1): void {
   for (let i = 0; i < to.length; i++) {

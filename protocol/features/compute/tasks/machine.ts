@@ -163,7 +163,7 @@ export class Job implements Machine<JobInput, JobEffect> {
 
     if (this.#tasks.isOpen(task)) {
       this.#tasks.accept(task, winner.data)
-      this.#effects.push({ kind: 'accept', peer: winner.peer, index, data: winner.data })
+      this.#effects.push({ kind: 'accept', index, data: winner.data })
     }
 
     return task.findDissenters(winner.data)

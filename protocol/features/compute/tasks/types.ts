@@ -22,7 +22,6 @@ export type JobEffect =
   | { readonly kind: 'assign'; readonly peer: string; readonly index: number }
   | {
       readonly kind: 'accept'
-      readonly peer: string
       readonly index: number
       readonly data: Uint8Array
     }
