@@ -17,6 +17,7 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
     folder: 'examples',
     tests: [
       'test/examples/examples.browser.test.ts',
+      'test/examples/training.browser.test.ts',
       'test/examples/types.build.test.ts',
       'test/examples/workspace.build.test.ts',
       'test/project/docs/docs-code.test.ts',

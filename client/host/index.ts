@@ -102,6 +102,7 @@ export {
 } from '../core/base/clock.ts'
 export { setLeaseAlarm } from '../core/base/lease-alarm.ts'
 export { MachineRunner, oncePerMicrotask } from '../core/base/machine-runner.ts'
+export { nextTurn } from '../core/base/next-turn.ts'
 export {
   isOnDevice,
   isServer,

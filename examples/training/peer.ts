@@ -40,15 +40,20 @@ export async function trainTogether(
     round = number
   })
 
+  let average = model.getWeights()
   while (room.state !== 'closed') {
     await betweenRounds(round)
     await model.train(examples)
 
     try {
-      model.setWeights(await compute.average(model.getWeights(), { examples: examples.length }))
+      average = await compute.average(model.getWeights(), { examples: examples.length })
+      model.setWeights(average)
     } catch (error) {
-      // If too many peers have left at once, the next round includes what we have learned.
-      if (!hasErrorCode(error, 'peer-unreachable')) {
+      // If too many peers have left at once, the next round includes what we have learned. Only
+      // weights that have exploded must go.
+      if (hasErrorCode(error, 'diverged')) {
+        model.setWeights(average)
+      } else if (!hasErrorCode(error, 'peer-unreachable')) {
         throw error
       }
     }

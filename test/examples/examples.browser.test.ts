@@ -3,19 +3,16 @@
 
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { renderSVG } from 'uqr'
-import { createServer, type ViteDevServer } from 'vite'
+import type { ViteDevServer } from 'vite'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { packageSources } from '../../scripts/package-sources.ts'
-import { root } from '../../scripts/paths.ts'
 import { openClient } from '../support/clients/clients.ts'
 import { blockWebrtc, goesOffline, TestBrowser } from '../support/pages/browser.ts'
 import { LocalEdge } from '../support/servers/local-edge.ts'
 import { expectAccessible } from './accessibility.ts'
-import { drawDigit } from './handwriting.ts'
+import { button, hashOf, LOAD_MS_MAX, serveExamples, shows } from './pages.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser
@@ -23,20 +20,7 @@ let server: ViteDevServer
 
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
-  server = await createServer({
-    root: join(root, 'examples'),
-    configFile: false,
-    logLevel: 'error',
-    plugins: [packageSources],
-    server: {
-      fs: { allow: [root] },
-      proxy: {
-        '/edge': { target: edge.url, ws: true, rewrite: (path) => path.replace(/^\/edge/, '') },
-      },
-    },
-  })
-
-  await server.listen()
+  server = await serveExamples(edge.url)
 }, 90_000)
 afterEach(() => browser?.closePages())
 afterAll(async () => {
@@ -45,21 +29,12 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** The first page waits for Vite to bundle all examples' packages, including TensorFlow.js. */
-const LOAD_MS_MAX = 120_000
-
 async function open(path: string): Promise<Page> {
   const page = await browser.emptyPage()
   page.setDefaultNavigationTimeout(LOAD_MS_MAX)
   await page.goto(`${server.resolvedUrls?.local[0]}${path}`)
   return page
 }
-
-const shows = (page: Page, selector: string, text: string | RegExp) =>
-  page.locator(selector, { hasText: text }).first().waitFor()
-
-const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
-const hashOf = (page: Page) => new URL(page.url()).hash
 
 it('the chat example shows typing and messages in the other tab', async () => {
   const [one, other] = [await open('chat/'), await open('chat/')]
@@ -409,37 +384,3 @@ it('the file-drop example receives into memory if the browser cannot write files
   await expectToSave(receiver, 'notes.txt', bytes)
   expect(await countStoredFiles(receiver)).toBe(0)
 })
-
-it('the training example learns unseen digits for a lone visitor, and outlasts the first tab', async () => {
-  const percent = async (page: Page, model: string) =>
-    Number.parseFloat(await page.locator(`#${model}`).innerText())
-  const learns = (page: Page) =>
-    expect.poll(() => percent(page, 'together'), { timeout: 120_000 }).toBeGreaterThan(88)
-
-  const first = await open('training/')
-  await learns(first)
-  expect(await percent(first, 'alone')).toBeLessThan(35)
-
-  await button(first, 'Pause').click()
-  await button(first, '4').press('Enter')
-  await shows(first, '#announcement', /together: \d.*alone: [012]/)
-  await drawDigit(first, 3, 0.5)
-  await shows(first, '#guess-together', '3')
-  await expectAccessible(first, 'training')
-
-  // A new visitor replaces a helper, and resumes the training.
-  const second = await open(`training/${hashOf(first)}`)
-  const countHelpers = () => second.locator('#peers li', { hasText: 'Helper' }).count()
-  await learns(second)
-  await shows(second, '#challenge', '3, 4')
-  await expect.poll(countHelpers).toBe(2)
-
-  await first.close()
-  await expect.poll(countHelpers).toBe(3)
-  const round = async () => Number((await second.locator('#round').innerText()).split(' ')[1])
-  const roundAtTakeover = await round()
-  await expect.poll(round, { timeout: 60_000 }).toBeGreaterThan(roundAtTakeover + 10)
-  await shows(second, '#round', '4 peers')
-  await learns(second)
-  expect(await second.locator('#error').textContent()).toBe('')
-}, 300_000)

@@ -18,6 +18,7 @@ import {
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
+import { nextTurn } from '../base/next-turn.ts'
 
 export interface ProofOfWorkTask {
   readonly challenge: Uint8Array
@@ -175,38 +176,16 @@ function workerLoop(block: typeof sha256Block, createSearcher: typeof nonceSearc
 async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promise<Uint8Array> {
   const { challenge, binding, bits, puzzles } = task
   const searcher = nonceSearcher(sha256Block(), challenge, binding, bits, puzzles)
-  const { port1, port2 } = new MessageChannel()
 
-  try {
-    for (;;) {
-      const untilMs = performance.now() + SLICE_MS
-      while (performance.now() < untilMs) {
-        if (searcher.step(TRIES_PER_CLOCK_CHECK)) {
-          return searcher.proofOfWork()
-        }
+  for (;;) {
+    const untilMs = performance.now() + SLICE_MS
+    while (performance.now() < untilMs) {
+      if (searcher.step(TRIES_PER_CLOCK_CHECK)) {
+        return searcher.proofOfWork()
       }
-
-      await nextTurn(port1, port2)
-      signal.throwIfAborted()
     }
-  } finally {
-    port1.close()
+
+    await nextTurn()
+    signal.throwIfAborted()
   }
-}
-
-/**
- * Resolves in the next turn of the event loop. We use a message because browsers delay timers by at
- * least 4 ms, or by 1 s in a hidden tab. Node delivers up to a thousand messages in one turn, so we
- * use `setImmediate` there.
- */
-function nextTurn(receiver: MessagePort, sender: MessagePort): Promise<void> {
-  const { setImmediate } = globalThis as { setImmediate?: (run: () => void) => void }
-  return new Promise((resolve) => {
-    if (setImmediate !== undefined) {
-      return setImmediate(resolve)
-    }
-
-    receiver.onmessage = () => resolve()
-    sender.postMessage(null)
-  })
 }

@@ -26,6 +26,7 @@ import {
   checkOptions,
   type FeatureHost,
   MachineRunner,
+  nextTurn,
   type Resource,
   within,
 } from '../../host/index.ts'
@@ -188,7 +189,7 @@ export class Averages {
     // A round without peers completes without any I/O. Yield to the event loop, or a training loop
     // would freeze the page and never notice new peers.
     if (peerCount === 1) {
-      setTimeout(call.resolve, 0, effect.vector)
+      call.resolve(nextTurn().then(() => effect.vector))
     } else {
       call.resolve(effect.vector)
     }

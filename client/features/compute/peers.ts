@@ -19,11 +19,13 @@ import {
 } from '../../../protocol/features/compute/limits.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import {
+  type Alarm,
   type Endpoint,
   type FeatureHost,
   getLinks,
   nowMs,
   type RoomHandleAccess,
+  setAlarm,
   toContact,
   type WaypostStream,
 } from '../../host/index.ts'
@@ -67,6 +69,7 @@ export class Peers {
   readonly #stopReceiving: () => void
   #list: readonly ComputePeer[] = []
   #progressAtMs = 0
+  #syncAlarm: Alarm | undefined
 
   constructor(host: FeatureHost, room: RoomHandleAccess, workers: number) {
     this.self = host.self.connectionId
@@ -83,15 +86,14 @@ export class Peers {
       },
     })
 
-    // This also greets members again whose greeting or streams have failed.
-    const timer = setInterval(() => this.syncWithRoom(), HEARTBEAT_MS)
+    this.#syncRegularly()
 
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
-    // it. When the page resumes, the timer above greets them again.
+    // it. When the page resumes, `syncWithRoom` greets them again.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), {
       signal: this.closeSignal,
     })
-    this.closeSignal.addEventListener('abort', () => clearInterval(timer))
+    this.closeSignal.addEventListener('abort', () => this.#syncAlarm?.cancel())
   }
 
   /** The current peers. Each change makes a new list. */
@@ -198,6 +200,14 @@ export class Peers {
         this.#announce(endpoint, 'request')
       }
     }
+  }
+
+  /** Greets members again whose greeting or streams have failed, even in a hidden tab. */
+  #syncRegularly(): void {
+    this.#syncAlarm = setAlarm(nowMs() + HEARTBEAT_MS, () => {
+      this.#syncRegularly()
+      this.syncWithRoom()
+    })
   }
 
   get #members(): readonly Endpoint[] {

@@ -11,8 +11,8 @@ import {
 import { DATA_BYTES_MAX, HISTORY_ROUNDS_MAX } from '../../../protocol/features/compute/limits.ts'
 
 /**
- * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the
- * stream.
+ * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a base's history and a header. A larger
+ * frame resets the stream.
  */
 export const FRAME_BYTES_MAX = DATA_BYTES_MAX + 4 * HISTORY_ROUNDS_MAX + KIB
 const LENGTH_BYTES = 4

@@ -310,6 +310,28 @@ it.each([
   expect(trainClassifier(classes, 'int8')).toBeGreaterThan(exactPercent - 2)
 })
 
+it('keeps the whole change of a peer that learns a thousand times more than the others', () => {
+  const sim = new AveragingWorld(4, 'int8')
+  sim.round(() => filled(1))
+  const [outcome] = sim.round((_, i) => filled(i === 2 ? 2 : 1.001))
+  expect(farthest(outcome!, 1.25)).toBeLessThan(0.01)
+})
+
+it('ignores a newcomer\'s huge first vector, and refuses its second', () => {
+  const sim = new AveragingWorld(1, 'int8')
+  sim.round(() => filled(1))
+  const newcomer = sim.add()
+  sim.average(newcomer, filled(1e9))
+  sim.world.runs(500)
+  sim.round(() => filled(1), sim.all.slice(0, 1))
+  sim.world.runs(2_000)
+  expect(farthest(newcomer.outcomes[0]!, 1)).toBeLessThan(0.01)
+
+  // That vector has not raised the limit for its next one.
+  sim.round((node) => filled(node === newcomer ? 1e9 : 1))
+  expect(newcomer.failure?.kind).toBe('diverged')
+})
+
 it('keeps a change that only one peer has made, in one corner of the vector', () => {
   const sim = new AveragingWorld(4, 'int8')
   sim.round(() => filled(0))

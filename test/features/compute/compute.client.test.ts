@@ -1,16 +1,17 @@
-// Tests `waypost/compute` in Node against a real edge: arguments, exact means,
-// checkpoints and malicious members.
+// Tests `waypost/compute` in Node against a real edge: arguments, workers, the limits of
+// checkpoints, and malicious members. test/contract/compute has the tests of the guarantee.
 
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { PeerId } from '../../../client/core/base/endpoint.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { type Compute, openCompute } from '../../../client/features/compute/index.ts'
+import { openCompute } from '../../../client/features/compute/index.ts'
 import { yieldToReliableMessages } from '../../../client/features/connections/index.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import { openStream } from '../../../client/host/open-stream.ts'
 import { Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { encodeFrame } from '../../../protocol/features/compute/frames.ts'
+import { openGroup } from '../../contract/compute/group.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
 import type { Report } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -21,15 +22,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-async function group(size: number) {
-  const { name, clients, rooms } = await openRoom(edge.url, Array(size).fill({}))
-  const all = await Promise.all(rooms.map((room) => openCompute(room).ready))
-  for (const compute of all) {
-    await expect.poll(() => compute.peers.length).toBe(size - 1)
-  }
-
-  return { name, clients, rooms, all: all as [Compute, Compute, ...Compute[]] }
-}
+const group = (size: number) => openGroup(edge.url, size)
 
 it('weights the mean by examples and refuses a vector of another length, even if one peer closes right after its result', async () => {
   const { all } = await group(3)
@@ -47,14 +40,6 @@ it('weights the mean by examples and refuses a vector of another length, even if
   const mean = [expect.closeTo(3), expect.closeTo(30)]
   expect(await Promise.all(means)).toEqual([mean, mean])
   await expect.poll(() => all[1].peers.length).toBe(1)
-})
-
-it('goes on after `waitMs` without a peer whose vector has a NaN', async () => {
-  const { all } = await group(2)
-  await Promise.all(all.map((compute) => compute.average([1])))
-
-  await expect(all[0].average([Number.NaN])).rejects.toThrow('vector[0] is NaN')
-  expect([...(await all[1].average([2], { waitMs: 50, timeoutMs: 9_000 }))]).toEqual([2])
 })
 
 it("returns the caller's vector when it has no peers, and rejects once the room has closed", async () => {
@@ -141,6 +126,7 @@ it('explains how to fix invalid arguments', async () => {
       'worker must be a function',
     ],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
+    [() => compute.save([1, Infinity]), 'vector[1] is Infinity'],
     [() => compute.average([1], { examples: 0 }), 'examples must be a whole number'],
     [() => compute.average([1], { waitMs: Infinity }), 'waitMs must be a number'],
     [() => compute.average(new Float64Array(1) as never), 'must be a Float32Array'],
@@ -163,32 +149,11 @@ it('explains how to fix invalid arguments', async () => {
   expect(await compute.map([], 'task')).toEqual([])
 })
 
-it('loads a checkpoint after the peer that saved it has left, but not once all holders are offline', async () => {
-  const { name, all, clients } = await group(2)
-  const weights = Float32Array.from({ length: 100_000 }, Math.random)
-  const [large, small] = [await all[0].save(weights), await all[0].save([1, 2])]
-  await clients[0]!.close()
-  const late = await openCompute(await (await openClient(edge.url)).room(name).ready).ready
-  expect(Buffer.from((await late.load(large)).buffer).equals(Buffer.from(weights.buffer))).toBe(
-    true,
-  )
-  await clients[1]!.close()
-  await expect.poll(() => late.peers.length).toBe(0)
-  expect(await codeOf(late.load(large))).toBe('not-found')
-  expect([...(await late.load(small))]).toEqual([1, 2])
-})
-
 it('stops loading content that is too large to be a checkpoint', async () => {
   const { all, clients } = await group(1)
   const cid = await (await openDht(clients[0]!).ready).put(new Uint8Array(17 * 2 ** 20))
   // An exception that escaped from the DHT's progress callback would be uncaught, and fail the run.
   await expect(all[0].load(cid)).rejects.toThrow('is not a checkpoint')
-})
-
-it('replicates a checkpoint to three other peers before save resolves', async () => {
-  const { all, clients } = await group(5)
-  const cid = await all[0].save(Float32Array.from({ length: 20_000 }, Math.random))
-  expect(await (await openDht(clients[0]!).ready).providers(cid)).toHaveLength(4)
 })
 
 it('deletes the oldest checkpoint when local storage is full', async () => {

@@ -1,4 +1,4 @@
-// The experimental features that outage.sim.test.ts adds to `team.sdk`.
+// The features that outage.sim.test.ts adds to `team.sdk`.
 
 export { openAgreement } from '../../../client/features/agreement/index.ts'
 export { openCompute } from '../../../client/features/compute/index.ts'

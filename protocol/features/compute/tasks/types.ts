@@ -20,11 +20,7 @@ export type JobInput =
 export type JobEffect =
   /** Send the task to the peer, which may be this one. */
   | { readonly kind: 'assign'; readonly peer: string; readonly index: number }
-  | {
-      readonly kind: 'accept'
-      readonly index: number
-      readonly data: Uint8Array
-    }
+  | { readonly kind: 'accept'; readonly index: number; readonly data: Uint8Array }
   /** Withdraw an accepted result, because it can no longer be trusted. */
   | { readonly kind: 'revoke'; readonly index: number }
   /** Report a peer whose result was wrong. That peer gets no more tasks. */

@@ -197,6 +197,8 @@ const GLOBALS = {
     construct: (_, values) =>
       Reflect.construct(Date, values.length ? values : [PLATFORM.dateNow()]),
   }),
+  // `nextTurn` would otherwise use a real `MessageChannel`, which runs outside virtual time.
+  setImmediate: (run: () => void) => PLATFORM.setTimeout(run),
   BroadcastChannel: FakeBroadcastChannel,
   CompressionStream: synchronousStream(deflateRawSync),
   DecompressionStream: synchronousStream(inflateRawSync),
