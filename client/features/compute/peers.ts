@@ -12,11 +12,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { LinkQuality } from '../../../protocol/features/compute/averaging/types.ts'
 import { encodeFrame, type Frame } from '../../../protocol/features/compute/frames.ts'
-import {
-  HEARTBEAT_MS,
-  PEERS_MAX,
-  WORKERS_MAX,
-} from '../../../protocol/features/compute/limits.ts'
+import { HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../../protocol/features/compute/limits.ts'
 import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import {
   type Alarm,

@@ -14,8 +14,8 @@ const perPeer = <Value>(item: t.Codec<Value>) => t.list(item, { max: PEERS_MAX, 
 const float32 = t.checked(
   t.mapped(
     t.u32,
-    (bits) => new Float32Array(Uint32Array.of(bits).buffer)[0]!,
-    (value) => new Uint32Array(Float32Array.of(value).buffer)[0]!,
+    (bits) => new Float32Array(Uint32Array.of(bits).buffer)[0] as number,
+    (value) => new Uint32Array(Float32Array.of(value).buffer)[0] as number,
   ),
   Number.isFinite,
 )

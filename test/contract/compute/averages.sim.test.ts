@@ -49,7 +49,13 @@ async function average(
   for (const [index, { tab, compute }] of trainers.entries()) {
     const call = () => compute.average(vectorOf(index), optionsOf(index))
     tab.start(async () => {
-      outcomes.set(index, await call().then((mean) => [...mean], (error) => error))
+      outcomes.set(
+        index,
+        await call().then(
+          (mean) => [...mean],
+          (error) => error,
+        ),
+      )
     }, index * SECOND)
   }
 

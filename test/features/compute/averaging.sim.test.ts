@@ -317,7 +317,7 @@ it('keeps the whole change of a peer that learns a thousand times more than the 
   expect(farthest(outcome!, 1.25)).toBeLessThan(0.01)
 })
 
-it('ignores a newcomer\'s huge first vector, and refuses its second', () => {
+it("ignores a newcomer's huge first vector, and refuses its second", () => {
   const sim = new AveragingWorld(1, 'int8')
   sim.round(() => filled(1))
   const newcomer = sim.add()

@@ -105,7 +105,15 @@ export class AveragingWorld {
     })
 
     const runner = new MachineRunner(machine, (effect) => this.#perform(node, effect), time)
-    const node: Node = { name, machine, runner, outcomes: [], calledAtMs: 0, uplinkFreeAtMs: 0, sentBytes: 0 }
+    const node: Node = {
+      name,
+      machine,
+      runner,
+      outcomes: [],
+      calledAtMs: 0,
+      uplinkFreeAtMs: 0,
+      sentBytes: 0,
+    }
 
     for (const other of this.all) {
       other.runner.dispatch({ kind: 'peer', peer: name, isPresent: true })
@@ -178,7 +186,12 @@ export class AveragingWorld {
     }
 
     const durationMs = this.world.nowMs - node.calledAtMs
-    const outcome = { ...effect.report, vector: effect.vector, durationMs, schedule: this.#schedule }
+    const outcome = {
+      ...effect.report,
+      vector: effect.vector,
+      durationMs,
+      schedule: this.#schedule,
+    }
     node.outcomes.push(outcome)
     node.done?.(outcome)
   }

@@ -79,7 +79,11 @@ export class Round {
 
     if (isOurResult) {
       const history = [...this.#earlierRounds, this.group.groupId].slice(-HISTORY_ROUNDS_MAX)
-      return this.#end({ kind: 'newBase', base: { vector, hash, history }, residual: phase.residual })
+      return this.#end({
+        kind: 'newBase',
+        base: { vector, hash, history },
+        residual: phase.residual,
+      })
     }
 
     const base = this.#download?.onHashComputed(vector, hash)
