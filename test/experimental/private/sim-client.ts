@@ -1,0 +1,3 @@
+// What idle.sim.test.ts adds to `team.sdk`.
+
+export { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
