@@ -1,7 +1,6 @@
 // The list of features that run inside Durable Objects.
 
 export { agreement } from './features/agreement/index.ts'
-export { privateRoutes } from './experimental/private/index.ts'
 export { blacklist } from './features/admin/blacklist/index.ts'
 export { drain } from './features/admin/drain/index.ts'
 export { recovery } from './features/admin/recovery/index.ts'

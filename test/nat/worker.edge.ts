@@ -7,6 +7,7 @@ export {
   CompatObject,
   DhtShard,
   DocumentLog,
+  HopDirectory,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,

@@ -1,9 +1,9 @@
 // This client's copy of the edge's directory of *hops*, the peers that forward private messages.
 // Each hop serves in one layer (entry, middle or delivery), and publishes its encryption keys as
-// signed *records*. The client polls the whole directory at a fixed rate, so its requests reveal
-// nothing about what it sends or receives.
+// signed *records*. Every client reads the whole directory whenever the edge announces a change
+// (notices.ts), so its requests reveal nothing about what it sends or receives.
 //
-// The edge serves a snapshot, which it renews once per polling interval. Senders do not use a new
+// The edge serves a snapshot, which it replaces at most once in a *round*. Senders do not use a new
 // snapshot at once. They all switch to it at the same later time, so that they see the same hops.
 //
 // Time is counted in *ticks* of a few seconds on the edge's clock (edge-clock.ts), which each
@@ -13,9 +13,11 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Hop, HopList } from '../../../protocol/experimental/private/directory.ts'
-import { POLL_TICKS, WARM_UP_TICKS } from '../../../protocol/experimental/private/limits.ts'
+import type { Notice } from '../../../protocol/experimental/private/frames.ts'
+import { POLL_TICKS, REFRESH_TICKS, WARM_UP_TICKS } from '../../../protocol/experimental/private/limits.ts'
 import { type FeatureHost, nowMs as localNowMs, watchClock } from '../../host/index.ts'
 import { EdgeClock } from './edge-clock.ts'
+import { Notices } from './notices.ts'
 import { requestEdge } from './requests.ts'
 import { BEGINNING_MS, type KeyedHop, VerifiedHops } from './verified-hops.ts'
 
@@ -31,7 +33,7 @@ interface ListResponse {
   readonly localRequestedAtMs: number
 }
 
-/** The time that a poll may take before the directory counts as out of date. */
+/** The time that we may take to notice and read a change before our copy counts as out of date. */
 const POLL_GRACE_TICKS = 2
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
@@ -42,30 +44,44 @@ export class Directory {
   readonly clock: EdgeClock
   /** How many ticks a hop's key is valid. */
   readonly keyTicks: number
+  readonly notices: Notices
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
   readonly #verified: VerifiedHops
   /** Oldest first. There is at least one as soon as `open` has resolved. */
   #snapshots: readonly Snapshot[] = []
-  #localAnsweredAtMs = 0
+  /** The times in the last list that we have read. */
+  #lastRead = { atMs: 0, frozenAtMs: 0 }
+  /** When a response or a notice last showed that our copy is current. */
+  #localConfirmedAtMs = 0
+  #ticksSinceRequest = 0
+  /** `due` means that we have a reason to read the list, and `requested` that we have tried. */
+  #reading: 'done' | 'due' | 'requested' = 'done'
   readonly #confirmationHandlers: ((ids: readonly string[]) => void)[] = []
 
   /** The edge's first response fixes the length of a tick and the lifetime of keys. */
-  private constructor(host: FeatureHost, closed: AbortSignal, { tickMs, keyTicks }: HopList) {
+  private constructor(host: FeatureHost, closed: AbortSignal, list: HopList, isHop: boolean) {
+    const { tickMs, keyTicks } = list
     this.#host = host
     this.#closed = closed
     this.clock = new EdgeClock(host, closed, tickMs)
     this.keyTicks = keyTicks
     this.#verified = new VerifiedHops(host.suite)
+    this.notices = new Notices(host, closed, {
+      isHop,
+      tickMs,
+      hasHops: () => this.hops.length > 0,
+      onNotice: (notice) => this.#onNotice(notice),
+    })
   }
 
   /** Loads the directory. An answer that is cut off or invalid counts as an outage. */
-  static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
+  static async open(host: FeatureHost, closed: AbortSignal, { isHop = false } = {}): Promise<Directory> {
     try {
       const response = await fetchList(host, BEGINNING_MS, closed)
-      const directory = new Directory(host, closed, response.list)
+      const directory = new Directory(host, closed, response.list, isHop)
       await directory.#applyList(response)
-      directory.#startPolling()
+      directory.#startWatching()
 
       return directory
     } catch (cause) {
@@ -83,18 +99,23 @@ export class Directory {
     return this.#verified.hops
   }
 
+  /** When the edge last changed the list, as far as we know. */
+  get frozenAtMs(): number {
+    return this.#lastRead.frozenAtMs
+  }
+
   /**
    * The edge cannot tell an anonymous sender that its message has reached a mailbox. So it
    * publishes such confirmations to everyone, with the directory. Calls the handler with them after
-   * each poll.
+   * each read.
    */
   onConfirmations(handler: (ids: readonly string[]) => void): void {
     this.#confirmationHandlers.push(handler)
   }
 
-  /** False if the edge has not answered our latest poll in time. */
+  /** False if the edge has not confirmed recently that our copy is current. */
   get isFresh(): boolean {
-    const ageMs = localNowMs() - this.#localAnsweredAtMs
+    const ageMs = localNowMs() - this.#localConfirmedAtMs
     return ageMs < (POLL_TICKS + POLL_GRACE_TICKS) * this.clock.tickMs
   }
 
@@ -122,13 +143,16 @@ export class Directory {
     )
   }
 
-  #startPolling(): void {
-    this.clock.every(POLL_TICKS, () => this.#poll(), { afterTicks: POLL_TICKS })
+  #startWatching(): void {
+    this.notices.connect()
+
+    // Each client checks at its own moment in the tick, which spreads the reads after a notice.
+    this.clock.every(1, () => this.#readIfDue(), { afterTicks: 1 })
 
     // Read the edge's time again, because the monotonic clock may have stopped while the device
-    // slept. If this read fails, the next poll corrects the clock.
+    // slept.
     const stopWatching = watchClock(
-      () => void this.#poll().catch(this.#host.report.failure('reading the directory')),
+      () => void this.#read().catch(this.#host.report.failure('reading the directory')),
     )
 
     if (this.#closed.aborted) {
@@ -138,9 +162,40 @@ export class Directory {
     }
   }
 
-  async #poll(): Promise<void> {
+  #onNotice({ frozenAtMs, storedAtMs }: Notice): void {
+    const hasNews = frozenAtMs !== this.#lastRead.frozenAtMs || storedAtMs >= this.#lastRead.atMs
+    if (hasNews) {
+      this.#reading = 'due'
+    } else {
+      this.#localConfirmedAtMs = localNowMs()
+    }
+  }
+
+  async #readIfDue(): Promise<void> {
+    this.#ticksSinceRequest++
+
+    // Without notices, or after a read that failed or lacked keys, we poll in every round.
+    const mayRest = this.#reading === 'done' && this.notices.streak !== undefined
+    const intervalTicks = mayRest ? REFRESH_TICKS : POLL_TICKS
+    if (this.#reading === 'due' || this.#ticksSinceRequest >= intervalTicks) {
+      await this.#read()
+    }
+  }
+
+  async #read(): Promise<void> {
+    this.#reading = 'requested'
+    this.#ticksSinceRequest = 0
+
     const response = await fetchList(this.#host, this.#verified.recordsSinceMs, this.#closed)
     await this.#applyList(response)
+
+    // A notice that has arrived meanwhile may be newer than the response.
+    if (this.#reading === 'requested' && !this.#verified.lacksRecords) {
+      this.#reading = 'done'
+    }
+
+    // The edge may have refused the socket earlier, and has just shown that it serves us again.
+    this.notices.connect()
   }
 
   async #applyList({ list, localRequestedAtMs }: ListResponse): Promise<void> {
@@ -150,9 +205,10 @@ export class Directory {
 
     const { atMs: edgeNowMs, stored: confirmationIds } = list
     this.clock.synchronize(edgeNowMs, localRequestedAtMs)
-    this.#localAnsweredAtMs = localNowMs()
+    this.#localConfirmedAtMs = localNowMs()
 
     await this.#addSnapshot(list)
+    this.#lastRead = { atMs: edgeNowMs, frozenAtMs: list.frozenAtMs }
 
     for (const handler of this.#confirmationHandlers) {
       handler(confirmationIds)
@@ -184,11 +240,11 @@ async function fetchList(
 
 /**
  * Returns the tick at which all senders switch to a snapshot. It is a fixed time after the start of
- * the polling interval in which the snapshot was taken, so that everyone has fetched it by then.
+ * the round in which the snapshot was taken, so that everyone has fetched it by then.
  */
 function activationTick(snapshotAtMs: number, tickMs: number): number {
-  const intervalNumber = Math.floor(snapshotAtMs / tickMs / POLL_TICKS)
-  return intervalNumber * POLL_TICKS + WARM_UP_TICKS
+  const roundNumber = Math.floor(snapshotAtMs / tickMs / POLL_TICKS)
+  return roundNumber * POLL_TICKS + WARM_UP_TICKS
 }
 
 /**

@@ -1,6 +1,6 @@
 // Private routes count time in *ticks* of a few seconds, and all peers must agree on when a tick
 // begins. They therefore use the edge's clock. This class estimates that clock from the responses
-// that directory.ts polls, and runs periodic work.
+// that directory.ts receives, and runs periodic work.
 
 import {
   type FeatureHost,

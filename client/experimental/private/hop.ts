@@ -34,6 +34,8 @@ export class RunningHop {
   readonly #keys: HopKeys
   /** Undefined while the directory has no free slot for this hop. */
   #assignment: Assignment | undefined
+  /** Describes our last successful registration, and the circumstances in which we made it. */
+  #registered: string | undefined
 
   constructor(context: RoutesContext, wantedLayer: Layer | undefined) {
     this.#context = context
@@ -41,7 +43,7 @@ export class RunningHop {
     this.#keys = new HopKeys(context.host, context.directory.keyTicks)
 
     const { clock, closed } = context
-    clock.every(POLL_TICKS, () => this.#renew())
+    clock.every(POLL_TICKS, () => this.#registerIfDue())
     clock.every(1, () => this.#updateLinks())
 
     closed.addEventListener('abort', () => {
@@ -77,9 +79,9 @@ export class RunningHop {
     this.#assignment?.runner.dispatch(input)
   }
 
-  /** Renews our entry in the directory, and starts over if the edge assigns another layer. */
-  async #renew(): Promise<void> {
-    const { host, clock, closed } = this.#context
+  /** Updates our entry in the directory, and starts over if the edge assigns another layer. */
+  async #registerIfDue(): Promise<void> {
+    const { host, clock, directory, closed } = this.#context
     const records = await this.#keys.rotate(clock.tick)
     const registration = {
       layer: this.#wantedLayer ?? this.layer,
@@ -87,7 +89,19 @@ export class RunningHop {
       records,
     }
 
+    // While notices arrive, the pings on their socket keep our entry alive, so we need not repeat
+    // ourselves. If we are not listed, each new list may have a free slot.
+    const { streak } = directory.notices
+    const isListed = directory.hops.some(({ id }) => id === host.self.id)
+    const description = JSON.stringify([registration, streak, isListed || directory.frozenAtMs])
+    if (streak !== undefined && description === this.#registered) {
+      return
+    }
+
+    this.#registered = undefined
     const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, registration)
+    this.#registered = description
+
     if (layer !== this.layer && !closed.aborted) {
       // The response is untrusted, so an unknown layer counts as none.
       const assignedLayer = LAYERS.find((known) => known === layer)

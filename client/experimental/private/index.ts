@@ -115,7 +115,7 @@ async function startRoutes(
   resource.timeoutError = () => resource.error ?? noHopListError()
 
   const [directory, ownAddress, seenMessages] = await Promise.all([
-    resource.keepTrying(() => Directory.open(host, closed)),
+    resource.keepTrying(() => Directory.open(host, closed, { isHop })),
     OwnAddress.open(host),
     SeenMessages.open(host.storage),
   ])

@@ -87,7 +87,7 @@ export class Routes {
 
     getEdges(host).on('moved', () => this.#mailbox.onEdgeMoved())
 
-    clock.every(POLL_TICKS, () => this.#mailbox.sync())
+    clock.every(POLL_TICKS, () => this.#mailbox.syncIfDue())
     clock.every(EVERY_TICK, () => ownAddress.saveHopRanking(this.#sender.hopRanking))
     clock.every(EVERY_TICK, () => this.#updateAddress())
     clock.every(EVERY_TICK, () => this.updateState())

@@ -1,7 +1,7 @@
 // Verifies the edge's list of *hops*, the peers that forward private messages, for directory.ts.
 // Each hop publishes its encryption keys as signed *records*, so that the edge cannot replace them.
 //
-// To save traffic, the edge omits a hop's records if they have not changed since our last poll. We
+// To save traffic, the edge omits a hop's records if they have not changed since our last read. We
 // then reuse the keys from the previous list.
 
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
@@ -46,7 +46,12 @@ export class VerifiedHops {
     return this.#hops
   }
 
-  /** The next poll needs only the records that were published since this time. */
+  /** True if the newest list came without records that we do not have either. */
+  get lacksRecords(): boolean {
+    return this.#hops.some(({ recordsAtMs }) => recordsAtMs === undefined)
+  }
+
+  /** The next read needs only the records that were published since this time. */
   get recordsSinceMs(): number {
     return this.#recordsSinceMs
   }

@@ -1,22 +1,28 @@
-// The service that lists the hops of one network, for private messaging. Each hop calls `renew`
-// regularly to stay listed, and all clients poll `list`. The service knows nothing about users
-// except how many there are.
+// The Durable Object that lists the hops of one network, for private messaging. Hops call
+// `register`, and all peers call `list`.
+//
+// To spare them from repeating those requests, each peer also has a socket here. In every *round*
+// of six ticks we send all of them the same *notice*, which says whether there is anything new to
+// read. A hop stays listed for as long as its socket pings.
 //
 // *Hops* are the peers that forward private messages, each in one of three layers. A hop's
 // *records* are its signed encryption keys. Time is counted in *ticks*, whose length is a setting.
 
 import { eq } from 'drizzle-orm'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
-import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
   chooseLayer,
-  type HopDirectoryService,
+  HOP_ASN_HEADER,
   type HopIdentity,
   type HopList,
   type HopRegistration,
   type Layer,
+  type ListedHop,
 } from '../../../protocol/experimental/private/directory.ts'
+import { encodeNotice } from '../../../protocol/experimental/private/frames.ts'
 import {
   HOP_LIFETIME_TICKS,
   POLL_TICKS,
@@ -27,63 +33,83 @@ import {
   PRIVATE_SETTINGS,
   type PrivateSettings,
 } from '../../../protocol/experimental/private/settings.ts'
+import { Alarm } from '../../core/alarm.ts'
+import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
+import { type AcceptResult, SocketObject } from '../../core/sockets/socket-object.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import type { Upgrade } from '../../core/sockets/upgrade.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
-import { hops, snapshots } from './schema.ts'
+import { hops, rounds } from './schema.ts'
 
 type Row = typeof hops.$inferSelect
-type Snapshot = typeof snapshots.$inferSelect
+type Round = typeof rounds.$inferSelect
 
-/** The table `snapshots` has a single row, and this is its key. */
-const SNAPSHOT_KEY = 1
+interface DirectoryEnv extends PrivateSettings, SocketSettings {}
 
-export class HopDirectory implements HopDirectoryService {
+interface SocketState {
+  /** The autonomous system from which a hop has connected. A mere user's socket has none. */
+  readonly hopAsn?: number
+}
+
+/** The table `rounds` has a single row, and this is its key. */
+const ROUND_KEY = 1
+const NO_ROUND: Round = { key: ROUND_KEY, atMs: 0, frozenAtMs: 0, hops: [], seenAtMs: {} }
+
+export class HopDirectory extends SocketObject<DirectoryEnv> {
+  protected readonly className = 'HopDirectory'
+  protected readonly sockets: LeasedSockets<SocketState>
   readonly #settings
-  /** A hop is removed unless it renews its entry within this time. */
+  readonly #roundMs: number
+  /** A hop is removed after this long without a sign of life. */
   readonly #entryLifetimeMs: number
+  readonly #alarm: Alarm
   readonly #tables: Tables
   readonly #rows: Map<string, Row>
-  /** The list that everyone gets during the current polling interval. */
-  #snapshot: Snapshot
+  #round: Round
 
-  constructor(ctx: DurableObjectState, env: PrivateSettings) {
+  constructor(ctx: DurableObjectState, env: DirectoryEnv) {
+    super(ctx, env)
     this.#settings = {
       ...readSettings(PRIVATE_SETTINGS, env),
       // How long a hop's key is valid. This is a constant, which only tests can shorten.
       ...fixedLimits({ PRIVATE_KEY_TICKS }, env),
     }
+    this.#roundMs = POLL_TICKS * this.#settings.PRIVATE_TICK_MS
     this.#entryLifetimeMs = HOP_LIFETIME_TICKS * this.#settings.PRIVATE_TICK_MS
+    this.#alarm = new Alarm(ctx, { mayBePending: ctx.getWebSockets().length > 0 })
     this.#tables = new Tables(ctx.storage, migrations)
+    this.sockets = new LeasedSockets(ctx, env, {
+      binding: 'HOP_DIRECTORIES',
+      version: 1,
+      silenceMs: this.#entryLifetimeMs,
+    })
 
     const db = this.#tables.read()
     const rows = db?.select().from(hops).all() ?? []
     this.#rows = new Map(rows.map((row) => [row.id, row]))
-    this.#snapshot = db?.select().from(snapshots).get() ?? { key: SNAPSHOT_KEY, atMs: 0, hops: [] }
+    this.#round = db?.select().from(rounds).get() ?? NO_ROUND
   }
+
+  /** Answers GET /health. */
+  probe(): void {}
+
+  // ---- reading the list -------------------------------------------------------------------------
 
   /** Returns the list of hops, without the records and deliveries from before `sinceMs`. */
   list(sinceMs: number): HopList {
-    this.#removeExpired()
-    const rows = [...this.#rows.values()]
+    this.#beginRoundIfDue()
 
-    // Everyone gets the same snapshot during one polling interval. If the list could change within
-    // an interval, a hop could identify users by serving each of them a different key.
-    const intervalMs = POLL_TICKS * this.#settings.PRIVATE_TICK_MS
-    const intervalAt = (atMs: number) => Math.floor(atMs / intervalMs)
-    if (intervalAt(Date.now()) !== intervalAt(this.#snapshot.atMs)) {
-      this.#takeSnapshot(rows)
-    }
-
-    const newDeliveries = rows
-      .flatMap((row) => row.deliveries)
+    const newDeliveries = [...this.#rows.values()]
+      .flatMap((row) => this.#recentDeliveries(row))
       .filter(({ atMs }) => atMs >= sinceMs)
 
     return {
       atMs: Date.now(),
-      frozenAtMs: this.#snapshot.atMs,
+      frozenAtMs: this.#round.frozenAtMs,
       tickMs: this.#settings.PRIVATE_TICK_MS,
       keyTicks: this.#settings.PRIVATE_KEY_TICKS,
-      hops: this.#snapshot.hops.map((hop) =>
+      hops: this.#round.hops.map((hop) =>
         hop.recordsAtMs >= sinceMs ? hop : { ...hop, records: [] },
       ),
       stored: newDeliveries.map(({ id }) => id),
@@ -91,13 +117,116 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Registers a hop or renews its entry, and returns its layer. Returns undefined if the peer may
+   * Everyone gets the same list during one round. If it could change within a round, a hop could
+   * identify users by serving each of them a different key.
+   */
+  #beginRoundIfDue(): void {
+    const nowMs = Date.now()
+    if (this.#roundNumberAt(nowMs) === this.#roundNumberAt(this.#round.atMs)) {
+      return
+    }
+
+    this.#removeExpired()
+
+    const rows = [...this.#rows.values()]
+    const listed = rows.map(({ hop }) => hop)
+    const hasChanged = describeList(listed) !== describeList(this.#round.hops)
+    const round: Round = {
+      ...this.#round,
+      ...(hasChanged && { hops: listed, frozenAtMs: nowMs }),
+      atMs: nowMs,
+      seenAtMs: Object.fromEntries(rows.map((row) => [row.id, this.#findSeenAtMs(row)])),
+    }
+
+    // The round is saved because the object may be evicted during it. A network without hops causes
+    // no writes.
+    if (hasChanged || rows.length > 0) {
+      this.#tables
+        .write()
+        .insert(rounds)
+        .values(round)
+        .onConflictDoUpdate({ target: rounds.key, set: round })
+        .run()
+    }
+
+    this.#round = round
+  }
+
+  #roundNumberAt(atMs: number): number {
+    return Math.floor(atMs / this.#roundMs)
+  }
+
+  // ---- notices ----------------------------------------------------------------------------------
+
+  protected accept(upgrade: Upgrade): AcceptResult {
+    const notice = this.#createNotice()
+
+    const refusal = this.sockets.admit(upgrade.caller)
+    if (refusal !== undefined) {
+      return refusal
+    }
+
+    const asn = upgrade.headers.get(HOP_ASN_HEADER)
+    const peer = fromBase64url(upgrade.caller.peer ?? '')
+    if (asn === null || peer === undefined) {
+      this.sockets.add(upgrade, {})
+    } else {
+      this.sockets.add(upgrade, { hopAsn: Number(asn) }, { hop: peerIdText(peer) })
+    }
+
+    this.sockets.send(upgrade.socket, notice)
+    this.#scheduleNotices()
+    return undefined
+  }
+
+  /** Peers send only pings, which the platform answers. */
+  override webSocketMessage(socket: WebSocket): void {
+    this.sockets.close(socket, 'bad-request')
+  }
+
+  override alarm(): void {
+    this.#alarm.onFired()
+    this.sockets.closeExpired()
+
+    const notice = this.#createNotice()
+    this.sockets.sweep()
+
+    for (const [socket, { hopAsn }] of this.sockets.all) {
+      this.sockets.send(socket, notice)
+
+      // This closes the socket of a hop that has been banned, which then drops off the list.
+      if (hopAsn !== undefined) {
+        this.sockets.bans.noteActive(socket)
+      }
+    }
+
+    this.#scheduleNotices()
+  }
+
+  #createNotice(): Uint8Array {
+    this.#beginRoundIfDue()
+
+    const deliveries = [...this.#rows.values()].flatMap((row) => this.#recentDeliveries(row))
+    const storedAtMs = Math.max(0, ...deliveries.map(({ atMs }) => atMs))
+    return encodeNotice({ frozenAtMs: this.#round.frozenAtMs, storedAtMs })
+  }
+
+  /** Without hops there is nothing to announce, so users alone cannot keep the alarm going. */
+  #scheduleNotices(): void {
+    const hasHops = this.#rows.size > 0 || this.#round.hops.length > 0
+    if (hasHops && this.sockets.findAny() !== undefined) {
+      this.#alarm.noLaterThan((this.#roundNumberAt(Date.now()) + 1) * this.#roundMs)
+    }
+  }
+
+  // ---- the entries of hops ----------------------------------------------------------------------
+
+  /**
+   * Registers a hop or updates its entry, and returns its layer. Returns undefined if the peer may
    * not be a hop, or no layer has room for it.
    */
-  renew(peer: HopIdentity, registration: HopRegistration): Layer | undefined {
-    // An empty setting allows anyone to be a hop.
-    const allowedHops = this.#settings.PRIVATE_HOPS
-    if (allowedHops.length > 0 && !allowedHops.includes(peer.id)) {
+  register(peer: HopIdentity, registration: HopRegistration): Layer | undefined {
+    if (!this.#mayBeHop(peer.id)) {
       return undefined
     }
 
@@ -106,9 +235,16 @@ export class HopDirectory implements HopDirectoryService {
     const layer = this.#findLayerFor(peer, registration.layer)
     if (layer !== undefined) {
       this.#saveRegistration(peer, layer, registration)
+      this.#scheduleNotices()
     }
 
     return layer
+  }
+
+  #mayBeHop(id: PeerId): boolean {
+    // An empty setting allows anyone to be a hop.
+    const allowedHops = this.#settings.PRIVATE_HOPS
+    return allowedHops.length === 0 || allowedHops.includes(id)
   }
 
   #findLayerFor(peer: HopIdentity, wantedLayer: Layer | undefined): Layer | undefined {
@@ -126,7 +262,8 @@ export class HopDirectory implements HopDirectoryService {
 
   #saveRegistration(peer: HopIdentity, layer: Layer, { users, records }: HopRegistration): void {
     const nowMs = Date.now()
-    const { hop: listed, deliveries = [] } = this.#rows.get(peer.id) ?? {}
+    const row = this.#rows.get(peer.id)
+    const listed = row?.hop
 
     // Readers download the records only if they have changed, so unchanged ones keep their time.
     const recordsAtMs = listed?.records.join() === records.join() ? listed.recordsAtMs : nowMs
@@ -135,14 +272,14 @@ export class HopDirectory implements HopDirectoryService {
       id: peer.id,
       hop: { ...peer, layer, users, records, recordsAtMs },
       renewedAtMs: nowMs,
-      deliveries: deliveries.filter(({ atMs }) => nowMs - atMs < this.#entryLifetimeMs),
+      deliveries: row === undefined ? [] : this.#recentDeliveries(row),
     })
   }
 
   /**
    * Called when a hop of the last layer has put a message into its recipient's mailbox. The
    * message's id is published with the hop list, so that the sender learns of the delivery by
-   * polling the same list as everyone else, without revealing which message is theirs.
+   * reading the same list as everyone else, without revealing which message is theirs.
    */
   confirmDelivery(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
@@ -152,26 +289,12 @@ export class HopDirectory implements HopDirectoryService {
 
     // We keep deliveries as long as an entry lives. An honest hop cannot make more in that time.
     const deliveriesMax = HOP_LIFETIME_TICKS * TICK_PUTS_MAX
-    const deliveries = [...row.deliveries, { id, atMs: Date.now() }].slice(-deliveriesMax)
-    this.#save({ ...row, deliveries })
+    const deliveries = [...this.#recentDeliveries(row), { id, atMs: Date.now() }]
+    this.#save({ ...row, deliveries: deliveries.slice(-deliveriesMax) })
   }
 
-  /**
-   * The snapshot is saved because the object may be evicted between requests. An empty one is not,
-   * so that reading the directory of a network without hops causes no writes.
-   */
-  #takeSnapshot(rows: readonly Row[]): void {
-    const snapshot = { key: SNAPSHOT_KEY, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
-    if (rows.length > 0) {
-      this.#tables
-        .write()
-        .insert(snapshots)
-        .values(snapshot)
-        .onConflictDoUpdate({ target: snapshots.key, set: snapshot })
-        .run()
-    }
-
-    this.#snapshot = snapshot
+  #recentDeliveries({ deliveries }: Row): Row['deliveries'] {
+    return deliveries.filter(({ atMs }) => Date.now() - atMs < this.#entryLifetimeMs)
   }
 
   #save(row: Row): void {
@@ -185,13 +308,35 @@ export class HopDirectory implements HopDirectoryService {
     this.#rows.set(row.id, row)
   }
 
-  /** Deletes the hops that have not renewed their entries in time. */
   #removeExpired(): void {
-    for (const [id, { renewedAtMs }] of this.#rows) {
-      if (Date.now() - renewedAtMs >= this.#entryLifetimeMs) {
+    this.sockets.closeExpired()
+
+    for (const [id, row] of this.#rows) {
+      if (Date.now() - this.#findSeenAtMs(row) >= this.#entryLifetimeMs) {
         this.#rows.delete(id)
         this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
       }
     }
   }
+
+  /**
+   * Returns when the hop last registered or pinged. A ping counts only if the same registration
+   * would be accepted again: the peer must still be allowed, and in the same autonomous system.
+   */
+  #findSeenAtMs({ hop, renewedAtMs }: Row): number {
+    const sockets = this.#mayBeHop(hop.id) ? this.sockets.find('hop', hop.id) : []
+    const pingsAtMs = sockets
+      .filter((socket) => this.sockets.getState(socket)?.hopAsn === hop.asn)
+      .map((socket) => this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0)
+
+    return Math.max(renewedAtMs, this.#round.seenAtMs[hop.id] ?? 0, ...pingsAtMs)
+  }
+}
+
+/** Returns the same text for equal lists. Their order changes when the object reloads its rows. */
+function describeList(listed: readonly ListedHop[]): string {
+  return listed
+    .map((hop) => JSON.stringify(hop))
+    .sort()
+    .join()
 }

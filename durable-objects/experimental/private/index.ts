@@ -1,6 +1,3 @@
-// Private routes in Durable Objects: the directory of hops.
+// The Durable Object class of private routes, which is the directory of hops.
 
-import type { ObjectFeature } from '../../core/feature.ts'
-import { HopDirectory } from './hop-directory.ts'
-
-export const privateRoutes: ObjectFeature = { name: 'private', services: { hops: HopDirectory } }
+export { HopDirectory } from './hop-directory.ts'

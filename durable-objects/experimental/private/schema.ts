@@ -13,9 +13,13 @@ export const hops = sqliteTable('hops', {
     .notNull(),
 })
 
-/** A single row with the hop list that is served to everyone in the current polling interval. */
-export const snapshots = sqliteTable('rounds', {
+/** A single row with the hop list that is served to everyone in the current round. */
+export const rounds = sqliteTable('rounds', {
   key: integer('one').primaryKey(),
   atMs: integer().notNull(),
   hops: text({ mode: 'json' }).$type<readonly ListedHop[]>().notNull(),
+  /** When `hops` last changed. */
+  frozenAtMs: integer().notNull(),
+  /** Each hop's last sign of life, by its id. This outlasts its socket, which a deploy closes. */
+  seenAtMs: text({ mode: 'json' }).$type<Readonly<Record<string, number>>>().notNull(),
 })

@@ -15,6 +15,9 @@ export type Layer = (typeof LAYERS)[number]
 /** Stands for the autonomous system of a hop whose network the edge cannot tell. */
 export const UNKNOWN_ASN = 0
 
+/** The Worker puts a hop's autonomous system into this header when it passes on the hop's socket. */
+export const HOP_ASN_HEADER = 'X-Waypost-Hop-Asn'
+
 /** What the edge can tell about a hop without relying on the hop's word. */
 export interface HopIdentity {
   readonly id: PeerId
@@ -52,8 +55,8 @@ export interface HopList {
   /** The current time on the edge's clock. All peers count ticks by that clock. */
   readonly atMs: number
   /**
-   * When the edge took this snapshot of the list. All peers receive the same snapshot until the
-   * edge takes a new one.
+   * When the edge took this snapshot of the list. It takes at most one in each round, and only if
+   * the list has changed.
    */
   readonly frozenAtMs: number
   readonly tickMs: number
@@ -115,13 +118,4 @@ export function takeCensus(listed: readonly Hop[]): Census {
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
 
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }
-}
-
-/** The service that lists the hops of one network. */
-export interface HopDirectoryService {
-  list(sinceMs: number): HopList
-  /** Lists a hop or renews its entry. Returns its layer, or undefined if it is not admitted. */
-  renew(peer: HopIdentity, registration: HopRegistration): Layer | undefined
-  /** A delivery hop reports that it has put the message with this id into a mailbox. */
-  confirmDelivery(hop: PeerId, id: string): void
 }

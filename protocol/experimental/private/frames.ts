@@ -94,6 +94,26 @@ export function tryDecodeRouteFrame(bytes: Uint8Array): RouteFrame | undefined {
   return t.tryDecode(FRAME, bytes)
 }
 
+/**
+ * The only frame that comes from the edge. The directory sends it to every peer in each round, so
+ * that nobody has to poll. It holds no part of the list, because a socket reveals who is reading.
+ */
+const NOTICE = t.record({
+  /** The `frozenAtMs` of the current list of hops. */
+  frozenAtMs: t.u48,
+  /** When the last message was put into anyone's mailbox, or 0 if none was recently. */
+  storedAtMs: t.u48,
+})
+export type Notice = t.Infer<typeof NOTICE>
+
+export function encodeNotice(notice: Notice): Uint8Array {
+  return t.encode(NOTICE, notice)
+}
+
+export function tryDecodeNotice(bytes: Uint8Array): Notice | undefined {
+  return t.tryDecode(NOTICE, bytes)
+}
+
 /** A delivery hop that has no envelope for a user sends it zeros instead, as cover traffic. */
 export function isCover(envelope: Uint8Array): boolean {
   return isZero(envelope.subarray(0, COVER_PREFIX_BYTES))

@@ -30,14 +30,22 @@ export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
 
 // ---- the directory, in which the edge lists the hops --------------------------------------------
 
-/** Interval at which every peer reads the directory and every hop renews its entry. */
+/**
+ * The length of a *round*. In each, the edge may publish a new list of hops, and tells every peer
+ * whether there is anything new to read. A peer that gets no such notices polls at this interval.
+ */
 export const POLL_TICKS = 6
-/** The directory removes a hop that has missed three renewals. */
+/**
+ * Even if nothing is new, a peer reads the list this often to correct its clock, and its mailbox in
+ * case a message was stored without a confirmation.
+ */
+export const REFRESH_TICKS = 360
+/** The directory removes a hop that has neither pinged nor registered for three rounds. */
 export const HOP_LIFETIME_TICKS = 3 * POLL_TICKS
 /**
- * The edge publishes one list of hops per polling interval. The list takes effect this long after
- * that interval began, so that everyone has fetched it and its hops can connect to each other. All
- * users switch in the same tick, so that a hop cannot tell them apart by their lists.
+ * A new list of hops takes effect this long after its round began, so that everyone has fetched it
+ * and its hops can connect to each other. All users switch in the same tick, so that a hop cannot
+ * tell them apart by their lists.
  */
 export const WARM_UP_TICKS = POLL_TICKS + 2
 /** A hop retains its previous key for this long, to open cells that are still in transit. */

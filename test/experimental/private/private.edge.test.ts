@@ -21,8 +21,8 @@ import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
 const directoryOf = (network: string) =>
-  (env as unknown as { SERVICE_OBJECTS: DurableObjectNamespace }).SERVICE_OBJECTS.getByName(
-    `${network}/#hops`,
+  (env as unknown as { HOP_DIRECTORIES: DurableObjectNamespace }).HOP_DIRECTORIES.getByName(
+    `${network}/hops`,
   )
 
 async function post(network: string, path: string, peer: Uint8Array, body: object, asn?: number) {

@@ -135,6 +135,8 @@ const POLICY = {
     'PUT /v1/attachments/:attachment/:index',
     'DELETE /v1/attachments/:attachment',
     'POST /v1/private/hops',
+    'GET /v1/private/notices',
+    'POST /v1/private/notices/lease',
     'POST /v1/private/mailbox',
     'POST /v1/private/mailboxes/:id',
   ],

@@ -80,6 +80,7 @@ const ACTIONS = {
   },
   // These sockets open only for users who have the right to perform every action on them.
   '/v1/mailboxes/{id}': {},
+  '/v1/private/notices': {},
   '/compat/peerjs/peerjs': {},
   '/compat/tracker': {},
   '/compat/y-webrtc': {},

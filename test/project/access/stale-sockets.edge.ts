@@ -6,6 +6,7 @@ export {
   CompatObject,
   DhtShard,
   DocumentLog,
+  HopDirectory,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,

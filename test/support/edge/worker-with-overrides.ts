@@ -10,6 +10,7 @@ export {
   CompatObject,
   DhtShard,
   DocumentLog,
+  HopDirectory,
   default,
   RelayMailbox,
   ServiceObject,

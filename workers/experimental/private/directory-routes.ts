@@ -1,13 +1,15 @@
 // The routes of the hop directory. A private message passes through a chain of peers, the *hops*,
 // and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the
-// whole list, so a request reveals nothing about whom the peer talks to.
+// whole list, so a request reveals nothing about whom the peer talks to. A socket tells each peer
+// when there is something new to read.
 
 import * as v from 'valibot'
-import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
+import type { HopDirectory } from '../../../durable-objects/experimental/private/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import {
-  type HopDirectoryService,
+  HOP_ASN_HEADER,
+  type HopIdentity,
   LAYERS,
   type Layer,
   takeCensus,
@@ -15,10 +17,15 @@ import {
 } from '../../../protocol/experimental/private/directory.ts'
 import { HOP_USERS_MAX } from '../../../protocol/experimental/private/limits.ts'
 import { getAddressOrPrefix } from '../../core/client-address.ts'
-import type { EdgeContext, Routes } from '../../core/feature.ts'
+import type { EdgeContext, Env, Namespace, Routes, Stub } from '../../core/feature.ts'
 import { paidWrite } from '../../core/payments.ts'
 import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
+import { socketRequest, socketRoute } from '../../core/sockets.ts'
+
+interface Bindings extends Env {
+  readonly HOP_DIRECTORIES: Namespace<Stub<HopDirectory>>
+}
 
 /** A hop publishes its current key, and the next one shortly before it changes keys. */
 const RECORDS_MAX = 2
@@ -45,7 +52,7 @@ const ListedHop = s.titled('ListedHop', {
 const HopList = v.object({
   atMs: s.described("The current time on the edge's clock, which all peers follow", s.ms),
   frozenAtMs: s.described(
-    'When the edge took this snapshot of the list. All peers get the same one for a while',
+    'When the edge took this snapshot of the list. All peers get the same one until the list changes',
     s.ms,
   ),
   tickMs: s.described('The length of a tick, the interval at which messages move', s.count),
@@ -57,8 +64,22 @@ const HopList = v.object({
   ),
 })
 
-export function getDirectory(c: EdgeContext) {
-  return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
+export function getDirectory(c: EdgeContext): Stub<HopDirectory> {
+  return (c.env as Bindings).HOP_DIRECTORIES.getByName(`${c.get('network')}/hops`)
+}
+
+function identifyHop(c: EdgeContext): HopIdentity {
+  // In local development, the platform reports the same made-up location for every caller.
+  const isLocal = getAddressOrPrefix(c.req.raw) === undefined
+  const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
+  const location = isLocal ? undefined : cf
+  const { asn, country } = location ?? {}
+
+  return {
+    id: peerIdText(c.get('pass').subject),
+    asn: typeof asn === 'number' ? asn : UNKNOWN_ASN,
+    country: typeof country === 'string' ? country : '',
+  }
 }
 
 const Registration = s.strictObject({
@@ -85,7 +106,7 @@ export const directoryRoutes: Routes = {
     handler: async (c) => c.json(await getDirectory(c).list(c.req.valid('query').since ?? 0)),
   }),
   'POST /v1/private/hops': route({
-    summary: 'Register the caller as a hop, or extend its registration',
+    summary: 'Register the caller as a hop, or update its registration',
     access: { right: 'mail' },
     query: { network: s.network },
     body: s.json('The hop to register. If `layer` is omitted, the edge chooses one', Registration),
@@ -99,20 +120,7 @@ export const directoryRoutes: Routes = {
     errors: { 400: ['malformed'] },
     async handler(c) {
       const registration = c.req.valid('json')
-
-      // In local development, the platform reports the same made-up location for every caller.
-      const isLocal = getAddressOrPrefix(c.req.raw) === undefined
-      const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
-      const location = isLocal ? undefined : cf
-      const { asn, country } = location ?? {}
-
-      const peer = {
-        id: peerIdText(c.get('pass').subject),
-        asn: typeof asn === 'number' ? asn : UNKNOWN_ASN,
-        country: typeof country === 'string' ? country : '',
-      }
-
-      const register = () => getDirectory(c).renew(peer, registration)
+      const register = () => getDirectory(c).register(identifyHop(c), registration)
 
       // If the directory is full, it assigns no layer and stores nothing, so the write is refunded.
       const wasStored = (assignedLayer: Layer | undefined) => assignedLayer !== undefined
@@ -120,6 +128,26 @@ export const directoryRoutes: Routes = {
 
       return c.json({ layer: assignedLayer })
     },
+  }),
+  ...socketRoute('/v1/private/notices', {
+    summary: 'Learn over a WebSocket when there is a new list of hops, or a new confirmation',
+    access: { right: 'mail' },
+    description:
+      'The join request and the pass are sent as subprotocols, as for a room. The notices are defined in protocol/experimental/private/frames.ts.',
+    path: {},
+    query: {
+      network: s.network,
+      role: s.described(
+        'A registered hop stays listed while a socket with the role `hop` pings',
+        v.optional(v.picklist(['user', 'hop'])),
+      ),
+    },
+    async handler(c) {
+      const isHop = c.req.valid('query').role === 'hop'
+      const headers = isHop ? { [HOP_ASN_HEADER]: String(identifyHop(c).asn) } : {}
+      return getDirectory(c).fetch(await socketRequest(c, headers))
+    },
+    findObject: getDirectory,
   }),
   'GET /network/private': route({
     summary: 'How many hops and users the private routes of a network have',

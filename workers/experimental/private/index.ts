@@ -9,6 +9,7 @@ import { privateMailboxRoutes } from './mailbox-routes.ts'
 
 export const privateRoutes: EdgeFeature = {
   name: 'private',
+  objects: { HOP_DIRECTORIES: 'HopDirectory' },
   settings: PRIVATE_SETTINGS,
   routes: { ...directoryRoutes, ...privateMailboxRoutes },
 }

@@ -124,7 +124,7 @@ export const privateMailboxRoutes: Routes = {
     /**
      * Stores an envelope that a delivery hop forwards. The sender would reveal itself by asking
      * whether it has arrived. We therefore publish a confirmation with the list of hops, which
-     * everyone polls.
+     * everyone reads.
      */
     async handler(c) {
       const body = c.get('bodyBytes')

@@ -8,5 +8,7 @@ CREATE TABLE `hops` (
 CREATE TABLE `rounds` (
 	`one` integer PRIMARY KEY NOT NULL,
 	`at_ms` integer NOT NULL,
-	`hops` text NOT NULL
+	`hops` text NOT NULL,
+	`frozen_at_ms` integer NOT NULL,
+	`seen_at_ms` text NOT NULL
 );

@@ -170,7 +170,7 @@ function isUnlisted(hop: Hop, listed: readonly Hop[]): boolean {
 function isSilent(chosen: ChosenHop, otherEnd: ChosenHop | undefined): boolean {
   const allowedTicks = chosen.hasAnswered ? SILENT_TICKS : FIRST_FRAME_TICKS
 
-  // If the other end has fallen silent too, we may be offline. Our next poll of the directory will
+  // If the other end has fallen silent too, we may be offline. The directory's next round will
   // tell, so we wait for that.
   const isOtherSilent = otherEnd?.hasAnswered === true && otherEnd.silentTicks >= SILENT_TICKS
   return chosen.silentTicks > allowedTicks + (isOtherSilent ? POLL_TICKS : 0)

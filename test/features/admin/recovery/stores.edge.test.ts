@@ -12,10 +12,10 @@ const LEFT_OUT = {
   'what it runs is listed one by one': ['SERVICE_OBJECTS'],
   'it stores only the state of open sockets': [
     'COMPAT_OBJECTS',
+    'HOP_DIRECTORIES',
     'ROOMS',
     'TOPIC_RELAYS',
     'TUNNEL_INBOXES',
-    'hops',
   ],
   'it describes the running deployment': ['catalog', 'drain', 'ledger', 'metrics'],
   'a restore must not overwrite it': ['audit'],
