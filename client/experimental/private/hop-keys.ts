@@ -10,7 +10,7 @@ import type { FeatureHost } from '../../host/index.ts'
 
 /** The next period's key is published once this fraction of the current period remains. */
 const PUBLISH_AHEAD_FRACTION = 1 / 6
-/** Even with short periods, a new key needs a few polls of the directory to reach all senders. */
+/** Even with short periods, a new key needs a few rounds of the directory to reach all senders. */
 const PUBLISH_AHEAD_TICKS_MIN = 4 * POLL_TICKS
 
 export class HopKeys {

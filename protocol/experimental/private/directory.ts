@@ -37,7 +37,7 @@ export interface Hop extends HopIdentity {
 export interface ListedHop extends Hop {
   /**
    * The hop's signed keys, in base64url. The list is empty if they have not changed since the
-   * reader last polled.
+   * reader's last list.
    */
   readonly records: readonly string[]
   /** When `records` last changed. */
@@ -64,7 +64,7 @@ export interface HopList {
   readonly keyTicks: number
   readonly hops: readonly ListedHop[]
   /**
-   * The ids of the messages that hops have put into mailboxes since the reader last polled. A
+   * The ids of the messages that hops have put into mailboxes since the reader's last list. A
    * sender looks for its own, and so learns of a delivery without revealing which message it sent.
    */
   readonly stored: readonly string[]

@@ -119,6 +119,17 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     )
   })
 
+  it('reach an online peer through its mailbox if its address names a hop that is gone', async () => {
+    const [ada, bob] = [user(7), user(8)]
+    const address = Buffer.from(await bob.routes.address(PATIENT), 'base64url')
+    const to = toBase64url(address.fill(1, 96, 128))
+
+    await ada.tips.send('the long way', { to, ...PATIENT })
+    await until(() =>
+      expect(bob.received).toMatchObject([{ text: 'the long way', via: 'mailbox' }]),
+    )
+  })
+
   it('reach a room member by its id, and change the access key when that member is blocked', async () => {
     const [ada, bob] = [user(3), user(4)]
     const rooms = [await ada.waypost.room('both').ready, await bob.waypost.room('both').ready]

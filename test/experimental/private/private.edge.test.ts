@@ -1,11 +1,12 @@
 // Tests the hop directory and the private mailboxes in workerd.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
-import { env } from 'cloudflare:workers'
+import { env, exports } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import {
   confirmationId,
@@ -14,9 +15,9 @@ import {
 import type { HopList } from '../../../protocol/experimental/private/directory.ts'
 import { accessMac, envelopeHash, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../../protocol/mail/put-request.ts'
-import { hash, passFor } from '../../support/clients/passes.ts'
+import { createSubprotocols, hash, passFor } from '../../support/clients/passes.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { newPeer } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
@@ -103,6 +104,37 @@ it('returns the same hop list to everyone during a round, even if a hop changes 
     APPLICATION.records,
     records,
   ])
+})
+
+it('keeps a hop listed by its pings, but only from the autonomous system in which it registered', async () => {
+  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 90_000)
+  onTestFinished(() => clock.mockRestore())
+  const [stayed, moved] = [newPeer(), newPeer()]
+  await post('pings', 'hops', stayed, APPLICATION, 64_500)
+  await post('pings', 'hops', moved, APPLICATION, 64_501)
+
+  for (const peer of [stayed, moved]) {
+    const offered = await createSubprotocols(createJoinFrame(peer), { network: 'pings' })
+    const url = 'https://edge.example/v1/private/notices?network=pings&role=hop'
+    const headers = {
+      Upgrade: 'websocket',
+      'Sec-WebSocket-Protocol': offered.join(', '),
+      'CF-Connecting-IP': '203.0.113.7',
+    }
+    const { webSocket } = await exports.default.fetch(url, { headers, cf: { asn: 64_500 } })
+    const socket = webSocket as WebSocket
+    const received: unknown[] = []
+    socket.addEventListener('message', ({ data }) => void received.push(data))
+    socket.accept()
+    onTestFinished(() => socket.close())
+
+    // The platform dates a ping by the real clock.
+    socket.send(KEEP_ALIVE_PING)
+    await expect.poll(() => received).toContain(KEEP_ALIVE_PONG)
+  }
+
+  clock.mockRestore()
+  expect((await list('pings')).hops.map(({ id }) => id)).toEqual([peerIdText(stayed)])
 })
 
 it('refuses callers without a pass, and invalid bodies', async () => {
