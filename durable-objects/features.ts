@@ -1,9 +1,9 @@
 // The list of features that run inside Durable Objects.
 
-export { agreement } from './features/agreement/index.ts'
 export { blacklist } from './features/admin/blacklist/index.ts'
 export { drain } from './features/admin/drain/index.ts'
 export { recovery } from './features/admin/recovery/index.ts'
+export { agreement } from './features/agreement/index.ts'
 export { attachments } from './features/attachments/index.ts'
 export { parties } from './features/compat/parties/index.ts'
 export { peerjs } from './features/compat/peerjs/index.ts'

@@ -14,7 +14,11 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Hop, HopList } from '../../../protocol/experimental/private/directory.ts'
 import type { Notice } from '../../../protocol/experimental/private/frames.ts'
-import { POLL_TICKS, REFRESH_TICKS, WARM_UP_TICKS } from '../../../protocol/experimental/private/limits.ts'
+import {
+  POLL_TICKS,
+  REFRESH_TICKS,
+  WARM_UP_TICKS,
+} from '../../../protocol/experimental/private/limits.ts'
 import { type FeatureHost, nowMs as localNowMs, watchClock } from '../../host/index.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { Notices } from './notices.ts'
@@ -76,7 +80,11 @@ export class Directory {
   }
 
   /** Loads the directory. An answer that is cut off or invalid counts as an outage. */
-  static async open(host: FeatureHost, closed: AbortSignal, { isHop = false } = {}): Promise<Directory> {
+  static async open(
+    host: FeatureHost,
+    closed: AbortSignal,
+    { isHop = false } = {},
+  ): Promise<Directory> {
     try {
       const response = await fetchList(host, BEGINNING_MS, closed)
       const directory = new Directory(host, closed, response.list, isHop)

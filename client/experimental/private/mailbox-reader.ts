@@ -6,7 +6,10 @@
 
 import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { MAILBOX_DELETES_MAX, REFRESH_TICKS } from '../../../protocol/experimental/private/limits.ts'
+import {
+  MAILBOX_DELETES_MAX,
+  REFRESH_TICKS,
+} from '../../../protocol/experimental/private/limits.ts'
 import type { RoutesContext } from './context.ts'
 import type { PrivateInbox } from './inbox.ts'
 import { requestEdge } from './requests.ts'

@@ -22,7 +22,7 @@ async function startNetwork() {
   }
 
   const user = await open('user', false)
-  const hops = []
+  const hops: (typeof user)[] = []
   for (const layer of LAYERS) {
     hops.push(await open(layer, layer))
   }
@@ -35,7 +35,9 @@ async function startNetwork() {
   return { team, sdk, open, user, hops, status }
 }
 
-it('makes few requests in an idle hour, in which the hops stay listed and change their keys', { timeout: 180_000 }, async () => {
+it('makes few requests in an idle hour, in which the hops stay listed and change their keys', {
+  timeout: 180_000,
+}, async () => {
   const { team, user, status } = await startNetwork()
   const requestsBefore = team.edge.requests
 
