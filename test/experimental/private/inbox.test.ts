@@ -26,6 +26,7 @@ function stubContext() {
     host: { storage, report, edge: { fetch }, peers: { isBlocked: () => false } },
     closed: new AbortController().signal,
     clock: { time: { nowMs: () => 0 } },
+    directory: { notices: { streak: 1 }, onConfirmations() {} },
     addressBook: { remember() {} },
     ownAddress: { mailboxSalt: Uint8Array.of(1), accessKey: Uint8Array.of(2) },
   }
@@ -62,10 +63,10 @@ it("opens the new edge's mailbox even if the old edge answers after the move", a
   const { inbox } = await openInbox(context)
   const mailbox = new MailboxReader(context, inbox)
 
-  const syncing = mailbox.sync()
+  const syncing = mailbox.syncIfDue()
   mailbox.onEdgeMoved()
   await syncing
-  await mailbox.sync()
+  await mailbox.syncIfDue()
 
   const [first, second] = fetch.mock.calls.map(([, { body }]) => JSON.parse(body))
   expect(second).toEqual(first)

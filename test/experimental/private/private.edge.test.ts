@@ -107,11 +107,14 @@ it('returns the same hop list to everyone during a round, even if a hop changes 
 })
 
 it('keeps a hop listed by its pings, but only from the autonomous system in which it registered', async () => {
-  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 90_000)
+  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 50_000)
   onTestFinished(() => clock.mockRestore())
   const [stayed, moved] = [newPeer(), newPeer()]
   await post('pings', 'hops', stayed, APPLICATION, 64_500)
   await post('pings', 'hops', moved, APPLICATION, 64_501)
+
+  // The platform dates pings by the real clock.
+  clock.mockRestore()
 
   for (const peer of [stayed, moved]) {
     const offered = await createSubprotocols(createJoinFrame(peer), { network: 'pings' })
@@ -128,12 +131,12 @@ it('keeps a hop listed by its pings, but only from the autonomous system in whic
     socket.accept()
     onTestFinished(() => socket.close())
 
-    // The platform dates a ping by the real clock.
     socket.send(KEEP_ALIVE_PING)
     await expect.poll(() => received).toContain(KEEP_ALIVE_PONG)
   }
 
-  clock.mockRestore()
+  const later = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 45_000)
+  onTestFinished(() => later.mockRestore())
   expect((await list('pings')).hops.map(({ id }) => id)).toEqual([peerIdText(stayed)])
 })
 
