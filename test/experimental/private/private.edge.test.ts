@@ -3,6 +3,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env, exports } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import type { HopDirectory } from '../../../durable-objects/experimental/private/index.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -107,14 +108,17 @@ it('returns the same hop list to everyone during a round, even if a hop changes 
 })
 
 it('keeps a hop listed by its pings, but only from the autonomous system in which it registered', async () => {
-  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 50_000)
-  onTestFinished(() => clock.mockRestore())
   const [stayed, moved] = [newPeer(), newPeer()]
-  await post('pings', 'hops', stayed, APPLICATION, 64_500)
-  await post('pings', 'hops', moved, APPLICATION, 64_501)
 
-  // The platform dates pings by the real clock.
-  clock.mockRestore()
+  // The platform dates pings by the real clock, so the registrations must lie in the past.
+  await runInDurableObject(directoryOf('pings'), (object) => {
+    const directory = object as unknown as HopDirectory
+    const pastMs = Date.now() - 50_000
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(pastMs)
+    directory.register({ id: peerIdText(stayed), asn: 64_500, country: 'NL' }, APPLICATION)
+    directory.register({ id: peerIdText(moved), asn: 64_501, country: 'NL' }, APPLICATION)
+    clock.mockRestore()
+  })
 
   for (const peer of [stayed, moved]) {
     const offered = await createSubprotocols(createJoinFrame(peer), { network: 'pings' })
@@ -135,7 +139,10 @@ it('keeps a hop listed by its pings, but only from the autonomous system in whic
     await expect.poll(() => received).toContain(KEEP_ALIVE_PONG)
   }
 
-  const later = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 45_000)
+  const { atMs, hops } = await list('pings')
+  expect(hops).toHaveLength(2)
+
+  const later = vi.spyOn(Date, 'now').mockReturnValue(atMs + 45_000)
   onTestFinished(() => later.mockRestore())
   expect((await list('pings')).hops.map(({ id }) => id)).toEqual([peerIdText(stayed)])
 })
