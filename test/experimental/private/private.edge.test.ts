@@ -1,11 +1,13 @@
 // Tests the hop directory and the private mailboxes in workerd.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
-import { env } from 'cloudflare:workers'
+import { env, exports } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import type { HopDirectory } from '../../../durable-objects/experimental/private/index.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
 import {
   confirmationId,
@@ -14,15 +16,15 @@ import {
 import type { HopList } from '../../../protocol/experimental/private/directory.ts'
 import { accessMac, envelopeHash, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../../protocol/mail/put-request.ts'
-import { hash, passFor } from '../../support/clients/passes.ts'
+import { createSubprotocols, hash, passFor } from '../../support/clients/passes.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { newPeer } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
 const directoryOf = (network: string) =>
-  (env as unknown as { SERVICE_OBJECTS: DurableObjectNamespace }).SERVICE_OBJECTS.getByName(
-    `${network}/#hops`,
+  (env as unknown as { HOP_DIRECTORIES: DurableObjectNamespace }).HOP_DIRECTORIES.getByName(
+    `${network}/hops`,
   )
 
 async function post(network: string, path: string, peer: Uint8Array, body: object, asn?: number) {
@@ -103,6 +105,46 @@ it('returns the same hop list to everyone during a round, even if a hop changes 
     APPLICATION.records,
     records,
   ])
+})
+
+it('keeps a hop listed by its pings, but only from the autonomous system in which it registered', async () => {
+  const [stayed, moved] = [newPeer(), newPeer()]
+
+  // The platform dates pings by the real clock, so the registrations must lie in the past.
+  await runInDurableObject(directoryOf('pings'), (object) => {
+    const directory = object as unknown as HopDirectory
+    const pastMs = Date.now() - 50_000
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(pastMs)
+    directory.register({ id: peerIdText(stayed), asn: 64_500, country: 'NL' }, APPLICATION)
+    directory.register({ id: peerIdText(moved), asn: 64_501, country: 'NL' }, APPLICATION)
+    clock.mockRestore()
+  })
+
+  for (const peer of [stayed, moved]) {
+    const offered = await createSubprotocols(createJoinFrame(peer), { network: 'pings' })
+    const url = 'https://edge.example/v1/private/notices?network=pings&role=hop'
+    const headers = {
+      Upgrade: 'websocket',
+      'Sec-WebSocket-Protocol': offered.join(', '),
+      'CF-Connecting-IP': '203.0.113.7',
+    }
+    const { webSocket } = await exports.default.fetch(url, { headers, cf: { asn: 64_500 } })
+    const socket = webSocket as WebSocket
+    const received: unknown[] = []
+    socket.addEventListener('message', ({ data }) => void received.push(data))
+    socket.accept()
+    onTestFinished(() => socket.close())
+
+    socket.send(KEEP_ALIVE_PING)
+    await expect.poll(() => received).toContain(KEEP_ALIVE_PONG)
+  }
+
+  const { atMs, hops } = await list('pings')
+  expect(hops).toHaveLength(2)
+
+  const later = vi.spyOn(Date, 'now').mockReturnValue(atMs + 45_000)
+  onTestFinished(() => later.mockRestore())
+  expect((await list('pings')).hops.map(({ id }) => id)).toEqual([peerIdText(stayed)])
 })
 
 it('refuses callers without a pass, and invalid bodies', async () => {

@@ -11,6 +11,7 @@ export {
   DhtShard,
   DocumentLog,
   default,
+  HopDirectory,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,
