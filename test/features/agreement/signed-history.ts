@@ -9,10 +9,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import {
-  signBallot,
-  signProposal,
-} from '../../../protocol/features/agreement/crypto/signatures.ts'
+import { signBallot, signProposal } from '../../../protocol/features/agreement/crypto/signatures.ts'
 import { Epoch } from '../../../protocol/features/agreement/epoch.ts'
 import { sortPeers } from '../../../protocol/features/agreement/peer-order.ts'
 import type {
