@@ -2,12 +2,12 @@
 
 export { dht } from './dht/index.ts'
 export { ipfs } from './dht/ipfs/index.ts'
-export { agreement } from './features/agreement/index.ts'
 export { privateRoutes } from './experimental/private/index.ts'
 export { blacklist } from './features/admin/blacklist/index.ts'
 export { drain } from './features/admin/drain/index.ts'
 export { protection } from './features/admin/protection/index.ts'
 export { recovery } from './features/admin/recovery/index.ts'
+export { agreement } from './features/agreement/index.ts'
 export { attachments } from './features/attachments/index.ts'
 export { parties } from './features/compat/parties/index.ts'
 export { peerjs } from './features/compat/peerjs/index.ts'

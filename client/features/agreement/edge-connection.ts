@@ -6,10 +6,7 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { tryDecode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import {
-  isSignedFor,
-  roomHash,
-} from '../../../protocol/features/agreement/crypto/signatures.ts'
+import { isSignedFor, roomHash } from '../../../protocol/features/agreement/crypto/signatures.ts'
 import {
   decodeProposal,
   encodeMessage,

@@ -4,11 +4,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { signProposal } from '../../../protocol/features/agreement/crypto/signatures.ts'
-import {
-  Epoch,
-  foundingEdgeId,
-  foundingValue,
-} from '../../../protocol/features/agreement/epoch.ts'
+import { Epoch, foundingEdgeId, foundingValue } from '../../../protocol/features/agreement/epoch.ts'
 import type { SignedProposal } from '../../../protocol/features/agreement/types.ts'
 import type { FeatureHost } from '../../host/index.ts'
 import type { AgreementOptions } from './api.ts'

@@ -8,10 +8,7 @@
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import { hasPasswordTag } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import {
-  findRoomSetting,
-  type RoomLists,
-} from '../../../protocol/features/agreement/settings.ts'
+import { findRoomSetting, type RoomLists } from '../../../protocol/features/agreement/settings.ts'
 import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../../core/feature.ts'
 
 /**

@@ -2,9 +2,9 @@
 // dependency on Yjs, and a Web Worker. This folder is copied into each application.
 
 import { createClient } from 'waypost'
+import { openCompute } from 'waypost/compute'
 import { openDht } from 'waypost/dht'
 import { openDocument } from 'waypost/documents'
-import { openCompute } from 'waypost/compute'
 
 export async function exercise(edge) {
   const name = crypto.randomUUID()
