@@ -11,7 +11,11 @@
 
 import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import type { Charge, Payments } from '../../../protocol/core/edge/allowance/payments.ts'
-import { costOfFounding, costOfMessage } from '../../../protocol/features/agreement/cost.ts'
+import {
+  costOfFounding,
+  costOfMessage,
+  costOfSnapshot,
+} from '../../../protocol/features/agreement/cost.ts'
 import {
   checkMessage,
   isSignedFor,
@@ -164,17 +168,18 @@ export class StoredLog {
     }
 
     // Only proposals and uploaded decisions have a cost, which is paid before they are stored.
-    const cost = costOfMessage(message, bytes.length, machine.ledger.epoch)
+    const cost =
+      message.kind === 'snapshot' && message.isLast
+        ? costOfSnapshot([...machine.snapshots.listReceived(from), ...message.decisions])
+        : costOfMessage(message, bytes.length, machine.ledger.epoch)
     if (cost !== undefined) {
       charge(payer, cost)
     }
 
     const effects = await this.#dispatch(from, message)
 
-    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing. A
-    // page of a snapshot is stored later, with the last one.
-    const isStored = message.kind === 'snapshot' || effects.some(addsToStorage)
-    if (cost !== undefined && !isStored) {
+    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
+    if (cost !== undefined && !effects.some(addsToStorage)) {
       this.#owner.payments.refund(payer, cost)
     }
 

@@ -7,7 +7,8 @@
 import { SIZES } from '../../core/crypto/suite.ts'
 import type { Cost } from '../../core/edge/allowance/account.ts'
 import type { Epoch } from './epoch.ts'
-import type { Message } from './types.ts'
+import { certificateBytes } from './history.ts'
+import type { Certificate, Message } from './types.ts'
 
 /**
  * Charged when the first peer connects. It covers the fixed records of a new agreement, such as the
@@ -51,10 +52,11 @@ export function costOfMessage(
     return { rows: DECISION_ROWS, bytes: storedBytes }
   }
 
-  // The same, for several decisions. They are stored only with the snapshot's last page.
-  if (message.kind === 'snapshot') {
-    return { rows: SNAPSHOT_DECISION_ROWS * message.decisions.length, bytes: storedBytes }
-  }
-
   return undefined
+}
+
+/** Charged with a snapshot's last page, because nothing is stored before that. */
+export function costOfSnapshot(decisions: readonly Certificate[]): Cost {
+  const bytes = decisions.reduce((sum, each) => sum + certificateBytes(each), 0)
+  return { rows: SNAPSHOT_DECISION_ROWS * decisions.length, bytes: COPIES_OF_VALUE * bytes }
 }

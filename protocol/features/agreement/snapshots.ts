@@ -11,6 +11,8 @@ import type { Ledger } from './ledger.ts'
 import { type Certificate, EDGE, type SnapshotPage, type SyncRequest } from './types.ts'
 
 interface Download {
+  /** The id of our own list of members when the download began, on which its checks rest. */
+  readonly firstEpochId: string
   /** The number from which the next page must continue. */
   nextNumber: number
   /** The members who must have signed the first decision of that page. */
@@ -67,6 +69,7 @@ export class Snapshots {
     }
 
     const download = this.#downloads.get(sender) ?? {
+      firstEpochId: epoch.id,
       nextNumber: page.number,
       epoch,
       decisions: new Map(),
@@ -95,13 +98,21 @@ export class Snapshots {
     this.#downloads.delete(sender)
   }
 
-  /** Called after each decision, which may have taken us past some downloads. */
+  /**
+   * Called after each decision, which may have taken us past some downloads. One that has changed
+   * the members ends them all, or the former members could still finish theirs.
+   */
   cancelOvertaken(): void {
-    for (const [sender, { nextNumber }] of this.#downloads) {
-      if (nextNumber <= this.#ledger.nextNumber) {
+    for (const [sender, { nextNumber, firstEpochId }] of this.#downloads) {
+      if (nextNumber <= this.#ledger.nextNumber || firstEpochId !== this.#ledger.epoch.id) {
         this.#downloads.delete(sender)
       }
     }
+  }
+
+  /** Returns the decisions in the earlier pages from this sender. */
+  listReceived(sender: string): readonly Certificate[] {
+    return [...(this.#downloads.get(sender)?.decisions.values() ?? [])]
   }
 
   #finish(download: Download): PageOutcome {

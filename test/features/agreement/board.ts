@@ -21,10 +21,9 @@ export class Board {
   #members: string[] = []
   #steps = 0
 
-  static async start(users = ['ada', 'bob', 'cy', 'dan']): Promise<Board> {
+  static async start(users = ['ada', 'bob', 'cy', 'dan'], vars = {}): Promise<Board> {
     const team = await startTeam({
-      // A long run makes more proposals in one day than the default allowance pays for.
-      vars: { FEATURES: '*', AGREEMENT_ROOMS: 'board', ALLOWANCE_SCALE: 100 },
+      vars: { FEATURES: '*', AGREEMENT_ROOMS: '*', ...vars },
       entries: ['test/features/agreement/sdk.ts'],
     })
     const board = new Board(team)

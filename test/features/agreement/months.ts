@@ -124,7 +124,9 @@ export const clients: LongRun = {
   size: 10_000,
   async run(size) {
     const { Board } = await import('./board.ts')
-    const board = await Board.start()
+
+    // This makes more proposals in one day than the default allowance pays for.
+    const board = await Board.start(undefined, { ALLOWANCE_SCALE: 100 })
 
     const decide = async (count: number): Promise<Sizes> => {
       await board.decide(count)

@@ -10,6 +10,8 @@ import { Board, type Voter } from './board.ts'
 
 /** Enough decisions for everything before them to be pruned. */
 const LONG = RECENT_DECISIONS + 12
+/** What the default allowance pays for, as the guide says. */
+const PROPOSALS_A_DAY = 375
 const KEYS = ['key 0', 'key 1', 'key 2', 'key 3', 'key 4']
 
 type Voters = [Voter, Voter, Voter, Voter]
@@ -30,6 +32,16 @@ function restoreRows({ log, team }: Board, rows: ReadonlyMap<string, unknown>): 
   }
 
   team.edge.restart(0)
+}
+
+/** By then, the voter has a new allowance. */
+async function returnNextDay(board: Board, { tab }: Voter): Promise<Voter> {
+  await tab.close()
+  await board.team.advance(24 * HOUR)
+
+  const returned = await board.open(await tab.device.open())
+  await board.team.advance(MINUTE)
+  return returned
 }
 
 it('keeps old proofs valid, and gives a returning member every confirmed append and its vote', async () => {
@@ -115,6 +127,47 @@ it('lets the members bring an edge up to date from a backup that is older than a
   const kept = [...rows].filter(([key]) => key.startsWith('decision/'))
   const bytes = kept.reduce((sum, [, row]) => sum + certificateBytes(row as Certificate), 0)
   expect([kept.length < RECENT_DECISIONS, rows.get('history')]).toMatchObject([true, { bytes }])
+})
+
+it('keeps a DAG running when the allowance is used up, and the edge catches up the next day', async () => {
+  const board = await Board.start(['ada'])
+  const [ada] = board.voters as Voters
+  const count = PROPOSALS_A_DAY + LONG
+  for (let index = 0; index < count; index++) {
+    await ada.tab.run(() => ada.dag.append('one more'))
+  }
+
+  expect([ada.agreement.error?.code, ada.dag.data.get('count')]).toEqual(['quota', count])
+
+  const returned = await returnNextDay(board, ada)
+  const { number } = await returned.tab.run(() => returned.agreement.propose('key 0', 'next day'))
+  await returned.tab.close()
+
+  const { agreement } = await board.admitNewcomer('eve')
+  expect([number, agreement.get('key 0')?.number]).toEqual([count + 1, count + 1])
+})
+
+it('charges nothing for a snapshot that the edge does not store', async () => {
+  // This allowance pays for a few pages, but not for the whole state.
+  const board = await Board.start(['ada'], { ALLOWANCE_SCALE: '0.1' })
+  const [ada] = board.voters as Voters
+  for (let index = 0; index < 2 * RECENT_DECISIONS; index++) {
+    await errorCode(ada.tab.run(() => ada.agreement.propose(`extra ${index}`, index)))
+    await board.team.until(() => ada.agreement.get(`extra ${index}`))
+  }
+
+  const returned = await returnNextDay(board, ada)
+  expect(returned.agreement.error?.code).toBe('quota')
+
+  const states = await returned.tab.run(async (waypost) => {
+    const other = await board.sdk.openAgreement(waypost.room('other')).ready
+    for (let index = 0; index < 20; index++) {
+      await other.propose('key', index)
+    }
+
+    return [other.state, other.error]
+  })
+  expect(states).toEqual(['online', undefined])
 })
 
 it('refuses a state in which the edge has left out a key, or has an older or invented value', async () => {

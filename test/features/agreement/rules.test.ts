@@ -4,6 +4,7 @@
 import { expect, it } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { ORIGINAL_DEVICE } from '../../../protocol/features/agreement/epoch.ts'
+import { History } from '../../../protocol/features/agreement/history.ts'
 import { withdrawalKey } from '../../../protocol/features/agreement/keys.ts'
 import { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { WITHDRAWALS_MAX } from '../../../protocol/features/agreement/limits.ts'
@@ -292,6 +293,49 @@ it('catches up from the members, page by page, when the edge serves a genuine bu
 
   world.queue.runs(30_000)
   expect(newcomer.machine?.history.decisions.slice(-6)).toEqual(world.decisions.slice(-6))
+})
+
+it('lets no replaced quorum finish a snapshot that it began earlier', () => {
+  const { world, peer, first, second } = isolatedMember()
+  const { ledger } = peer.machine!
+  const receive = (message: Message) =>
+    world.dispatch(peer, { kind: 'message', from: 'peer 1', message })
+
+  const forged = new History(new Ledger(ledger.founding))
+  const decide = (number: number, proposal: SignedProposal) => {
+    const state = forged.digestAfter(proposal)
+    const certificate = { ...certificateOf('commit', 0, proposal), number, state }
+    forged.append(certificate)
+    return certificate
+  }
+
+  const handover = decide(1, world.proposal('peer 1', 0, 'members', ['peer 0', 'peer 1']))
+  receive({ kind: 'snapshot', number: 1, isLast: false, decisions: [decide(1_000, first)] })
+  receive(handover)
+  receive({ kind: 'snapshot', number: 1_001, isLast: true, decisions: [decide(1_001, second)] })
+
+  expect(ledger.lastNumber).toBe(1)
+})
+
+it('uploads a snapshot again, ever more rarely, to an edge that has lost its first pages', () => {
+  const world = new World({ members: 4, hostile: 0, limits: TINY_LIMITS }, new Random(1))
+  const peer = world.peers[0] as Peer
+
+  for (let seen = 0; seen < 20; seen++) {
+    const proposal = world.proposal(peer.id, seen, `key ${seen % 6}`, seen)
+    world.dispatch(peer, { kind: 'propose', proposal })
+    world.queue.runs(10_000)
+  }
+
+  // An edge that still had the earlier pages would ask for the next one.
+  const head = { kind: 'head', number: 1, isFull: false } as const
+  const secondsWithUpload = Array.from({ length: 100 }, (_, second) => second).filter((second) =>
+    peer.machine
+      ?.receive({ kind: 'message', from: EDGE, message: head }, 1_000_000 + second * 1_000)
+      .some((effect) => effect.kind === 'send' && effect.message.kind === 'snapshot'),
+  )
+
+  expect(secondsWithUpload).toEqual([0, 5, 15, 35, 75])
 })
 
 it('decides with the validators alone, whatever the other members do', () => {

@@ -7,6 +7,7 @@
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
 // only announce their decision number in a `head` message, and the member asks one at a time.
 
+import { backoffMs } from '../../../core/base/backoff.ts'
 import { KeyedRateLimiter } from '../../../core/base/token-bucket.ts'
 import type { History } from '../history.ts'
 import type { Ledger } from '../ledger.ts'
@@ -19,6 +20,12 @@ import type { Send } from './types.ts'
 /** How many `sync` requests of one peer we answer. */
 const SYNC_REPLY_RATE = { perSecond: 1, burst: 1 }
 
+/** The bounds of the wait before we start an upload again, which doubles each time. */
+const UPLOAD_RETRY_MIN_MS = 5_000
+const UPLOAD_RETRY_MAX_MS = 3_600_000
+
+const NO_UPLOAD = { start: 0, atMs: 0, retries: 0 }
+
 type NumberedMessage = Extract<Message, { kind: 'vote' | 'status' | 'sync' | 'head' }>
 
 export class CatchUp {
@@ -29,8 +36,9 @@ export class CatchUp {
   readonly #peersAhead = new PeersAhead()
   /** One rate limit for each member, and one for everybody else. */
   readonly #answerLimiter = new KeyedRateLimiter(MEMBERS_MAX + 1)
-  /** Where the last page began that we uploaded to the edge, and that we requested from it. */
-  #lastUploadStart = 0
+  /** The last page that we uploaded to the edge, and how often we have had to go back. */
+  #lastUpload = NO_UPLOAD
+  /** Where the last page began that we requested from the edge. */
   #lastDownloadStart = 0
 
   constructor(history: History, send: Send) {
@@ -66,13 +74,17 @@ export class CatchUp {
   }
 
   /** Uploads a page of the decisions that were made without the edge. */
-  uploadToEdge(request: SyncRequest): void {
-    // If the edge did not accept our last page, we do not send that page again.
-    if (request.number <= this.#lastUploadStart) {
+  uploadToEdge(request: SyncRequest, nowMs: number): void {
+    // An edge that wants no later page has refused our last one, or has not got to it yet. It may
+    // also have lost the earlier pages in hibernation, so after a while we start again.
+    const { start, atMs, retries } = this.#lastUpload
+    const isRetry = request.number <= start
+    const retryAtMs = atMs + backoffMs(retries, UPLOAD_RETRY_MIN_MS, UPLOAD_RETRY_MAX_MS)
+    if (isRetry && nowMs < retryAtMs) {
       return
     }
 
-    this.#lastUploadStart = request.number
+    this.#lastUpload = { start: request.number, atMs: nowMs, retries: retries + Number(isRetry) }
     this.#sendPage(EDGE, request)
 
     // The edge answers with how far it has got, which triggers the next page if it lacks any.
@@ -81,7 +93,7 @@ export class CatchUp {
 
   /** Called when the socket to the edge opens or closes, because a page may have been lost. */
   forgetEdgePages(): void {
-    this.#lastUploadStart = 0
+    this.#lastUpload = NO_UPLOAD
     this.#lastDownloadStart = 0
   }
 
@@ -143,6 +155,9 @@ export class CatchUp {
   forgetPeersNotAhead(): void {
     this.#peersAhead.forgetUpTo(this.#ledger.nextNumber)
     this.snapshots.cancelOvertaken()
+
+    // If that was the edge's download, we have to ask for its first page again.
+    this.#lastDownloadStart = 0
   }
 
   #notePeerAhead(peer: string, number: number): void {

@@ -304,7 +304,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
 
     if (message.kind === 'sync' && from === EDGE) {
-      return this.#catchUp.uploadToEdge(message)
+      return this.#catchUp.uploadToEdge(message, nowMs)
     }
 
     if (message.kind === 'head' && from === EDGE) {
@@ -612,7 +612,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
 
     if (number < this.ledger.nextNumber) {
-      return this.#catchUp.uploadToEdge({ kind: 'sync', number, continuesSnapshot: false })
+      return this.#catchUp.uploadToEdge({ kind: 'sync', number, continuesSnapshot: false }, nowMs)
     }
 
     // The edge is on the same decision as we are. It may have restarted or missed messages, so we
