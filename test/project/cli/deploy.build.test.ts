@@ -77,7 +77,7 @@ it.each(SHAPES)('%s uploads only the exported features, and keeps all classes', 
   const [full, plain] = api.uploads as [Upload, Upload]
   expect(await featuresIn(full)).toEqual(Object.keys(TRACES))
   expect(await featuresIn(plain)).toEqual([])
-  expect(plain.classes).toHaveLength(10)
+  expect(plain.classes).toHaveLength(11)
   expect(plain.sourceMaps.map(({ name }) => name)).toContain(`${plain.main_module}.map`)
   expect(plain.observability).toMatchObject({
     enabled: true,
@@ -154,5 +154,5 @@ it("keeps the scripts of an environment's earlier deploy, but not those of a mer
 
   expect(api.assets.filter((path) => path.startsWith('/assets/'))).toHaveLength(2)
   expect(api.uploads[1]?.bindings).toContainEqual(expect.objectContaining({ text: 'trial' }))
-  expect(api.uploads[1]?.classes).toHaveLength(10)
+  expect(api.uploads[1]?.classes).toHaveLength(11)
 })
