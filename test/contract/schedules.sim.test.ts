@@ -20,7 +20,7 @@ async function violationsOf(seeds: readonly number[]): Promise<string[]> {
 const seedsFrom = (first: number, count: number) =>
   Array.from({ length: count }, (_, at) => first + at)
 
-it('upholds the delivery guarantees in random schedules', { timeout: 180_000 }, async () => {
+it('upholds the delivery guarantees in random schedules', async () => {
   expect(await violationsOf(seedsFrom(1, cases(230, 30)))).toEqual([])
 })
 

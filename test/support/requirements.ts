@@ -3,9 +3,6 @@
 
 import { findProgram, missingPlatforms, type PlatformName } from './platforms/programs.ts'
 
-/** The folder with the public cryptographic test vectors, which are not ours to distribute. */
-export const VECTORS_FOLDER = process.env.WAYPOST_VECTORS ?? ''
-
 interface Requirement {
   readonly isMet: boolean
   readonly remedy: string
@@ -37,12 +34,6 @@ const requirements = {
   Linux: { isMet: process.platform === 'linux', remedy: 'run the tests in a container' },
   // Debian has no package of it.
   SeaweedFS: { ...program('weed', 'put its `weed` command on the PATH'), isOptional: true },
-  // The GitHub workflows download them. If the setting names a wrong folder, the tests fail.
-  'the public test vectors': {
-    isMet: VECTORS_FOLDER !== '',
-    remedy: 'set WAYPOST_VECTORS, as test/README.md describes',
-    isOptional: true,
-  },
 }
 
 export type RequirementName = keyof typeof requirements

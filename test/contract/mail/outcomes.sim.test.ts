@@ -487,9 +487,7 @@ it('makes one request for a message, and one for the acknowledgement of several'
 })
 
 // Run it with MAIL_BACKLOG=10000 to fill a mailbox of the default size.
-it('gives an outcome to each message of a backlog that overflows the mailbox', {
-  timeout: 300_000,
-}, async () => {
+it('gives an outcome to each message of a backlog that overflows the mailbox', async () => {
   const count = Number(process.env.MAIL_BACKLOG ?? 400)
   const capacity = (count * 0.75) / 2 // One user gets half of the space for a priority.
   const { team, ada, bob } = await start({

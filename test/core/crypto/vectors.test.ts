@@ -1,36 +1,18 @@
-// Runs the public Wycheproof test vectors for each primitive. They are read from the folder
-// that WAYPOST_VECTORS names. suite.test.ts compares the implementations with each other.
+// Runs published Wycheproof test vectors for each primitive. suite.test.ts compares the
+// implementations with each other.
 
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { pureMlKem } from '../../../protocol/core/crypto/hybrid-kem.ts'
 import { pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
-import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeMlDsa } from '../../../protocol/core/crypto/webcrypto.ts'
-import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
+import { hex, readWycheproofCases } from '../../support/vectors/cases.ts'
 import { BACKENDS, random, suiteOf } from './suites.ts'
 
-const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
-
-type Case = Record<string, string> & { result: string; tcId: number; flags?: string[] }
-type Group = Record<string, string> & { tests: Case[] }
-
-function cases(file: string): { group: Group; test: Case }[] {
-  const { testGroups } = JSON.parse(
-    readFileSync(join(VECTORS_FOLDER, 'wycheproof', `${file}.json`), 'utf8'),
-  ) as {
-    testGroups: Group[]
-  }
-
-  return testGroups.flatMap((group) => group.tests.map((test) => ({ group, test })))
-}
-
-describe('public test vectors', needs('the public test vectors'), () => {
+describe('public test vectors', () => {
   const suites = {} as Record<Backend, Suite>
   beforeAll(async () => {
     for (const backend of BACKENDS) {
@@ -42,21 +24,21 @@ describe('public test vectors', needs('the public test vectors'), () => {
     ['native', nativeMlDsa(crypto.subtle as unknown as Subtle)],
     ['pure', pureMlDsa(random)],
   ])('ML-DSA-65 (%s) verifies the signatures of the test vectors', async (_, mlDsa) => {
-    for (const { group, test } of cases('mldsa_65_verify_test')) {
+    for (const test of readWycheproofCases('mldsa_65_verify')) {
       const { verify } = mlDsa
-      const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
+      const good = await verify(hex(test.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
       expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
     }
   })
 
   it('ML-DSA-65 signs deterministically from a seed', () => {
-    let signed = 0
-    for (const { group, test } of cases('mldsa_65_sign_seed_test')) {
-      const seed = hex(group.privateSeed)
-      if (test.result !== 'valid' || test.msg === undefined || seed.length !== 32) {
-        continue
-      }
+    const cases = readWycheproofCases('mldsa_65_sign_seed').filter(
+      ({ result, msg }) => result === 'valid' && msg !== undefined,
+    )
+    expect(cases).not.toEqual([])
 
+    for (const test of cases) {
+      const seed = hex(test.privateSeed)
       const signature = ml_dsa65.sign(hex(test.msg), ml_dsa65.keygen(seed).secretKey, {
         context: hex(test.ctx),
         extraEntropy: test.rnd === undefined ? false : hex(test.rnd),
@@ -65,19 +47,16 @@ describe('public test vectors', needs('the public test vectors'), () => {
         id: test.tcId,
         same: 0,
       })
-      signed++
     }
-
-    expect(signed).toBeGreaterThan(30)
   })
 
   it('ML-KEM-768 generates keys and decapsulates', async () => {
     const { keyPair } = pureMlKem(() => new Uint8Array())
-    for (const { test } of cases('mlkem_768_keygen_seed_test')) {
+    for (const test of readWycheproofCases('mlkem_768_keygen_seed')) {
       expect((await keyPair(hex(test.seed))).publicKey).toEqual(hex(test.ek))
     }
 
-    for (const { test } of cases('mlkem_768_test')) {
+    for (const test of readWycheproofCases('mlkem_768')) {
       const decapsulated = keyPair(hex(test.seed)).then((pair) => pair.decapsulate(hex(test.c)))
       if (test.result === 'valid') {
         expect(await decapsulated).toEqual(hex(test.K))
@@ -88,7 +67,7 @@ describe('public test vectors', needs('the public test vectors'), () => {
   })
 
   it('ML-KEM-768 encapsulates, and refuses invalid keys', async () => {
-    for (const { test } of cases('mlkem_768_encaps_test')) {
+    for (const test of readWycheproofCases('mlkem_768_encaps')) {
       const encapsulated = pureMlKem(() => hex(test.m)).encapsulate(hex(test.ek))
       if (test.result === 'valid') {
         expect(await encapsulated).toEqual({ ciphertext: hex(test.c), secret: hex(test.K) })
@@ -101,7 +80,7 @@ describe('public test vectors', needs('the public test vectors'), () => {
   it.each(BACKENDS)(
     'ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors',
     async (backend) => {
-      for (const { test } of cases('chacha20_poly1305_test')) {
+      for (const test of readWycheproofCases('chacha20_poly1305')) {
         if (hex(test.iv).length !== 12) {
           continue
         }
@@ -123,7 +102,7 @@ describe('public test vectors', needs('the public test vectors'), () => {
 
   it.each(BACKENDS)('HKDF-SHA-256 (%s) derives the keys of the test vectors', async (backend) => {
     const { hash } = suites[backend]
-    for (const { test } of cases('hkdf_sha256_test')) {
+    for (const test of readWycheproofCases('hkdf_sha256')) {
       if (test.result !== 'valid') {
         continue
       }
@@ -131,9 +110,5 @@ describe('public test vectors', needs('the public test vectors'), () => {
       const key = await hash.extract(hex(test.salt), hex(test.ikm))
       expect(await hash.expand(key, hex(test.info), Number(test.size))).toEqual(hex(test.okm))
     }
-  })
-
-  it('the folder of test vectors has a README', async () => {
-    expect(await pureHash.sha256(readFileSync(join(VECTORS_FOLDER, 'README.md')))).toHaveLength(32)
   })
 })

@@ -203,7 +203,7 @@ describe('over carriers that lose, repeat and reorder', () => {
       }),
       { numRuns: cases(200) },
     )
-  }, 60_000)
+  })
 
   it('no datagram arrives twice, even on a later link', () => {
     const pair = new Pair(seeded(1))

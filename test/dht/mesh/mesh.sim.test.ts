@@ -13,7 +13,7 @@ const SMALL = { peers: 1_000, records: 60, lookups: 250, minutes: 4 } as const
 const play = (seed: number | string, scenario: string, over: Partial<ExperimentOptions> = {}) =>
   experiment({ ...SCENARIOS[scenario], ...SMALL, seed, ...over })
 
-describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
+describe('mesh of a thousand peers', () => {
   it('finds records while peers come and go', () => {
     const { ours, newestShare, meanLinks, meanCopies, successByTime } = play(1, 'churn')
     expect(ours.lookups).toBeGreaterThan(240)

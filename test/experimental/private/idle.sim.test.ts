@@ -35,9 +35,7 @@ async function startNetwork() {
   return { team, sdk, open, user, hops, status }
 }
 
-it('makes few requests in an idle hour, in which the hops stay listed and change their keys', {
-  timeout: 180_000,
-}, async () => {
+it('makes few requests in an idle hour, in which the hops stay listed and change their keys', async () => {
   const { team, user, status } = await startNetwork()
   const requestsBefore = team.edge.requests
 

@@ -312,5 +312,5 @@ describe('envelope decryption', () => {
     for (const envelope of real) {
       expect((await bob.opens(envelope)).kind).toBe('opened')
     }
-  }, 30_000)
+  })
 })

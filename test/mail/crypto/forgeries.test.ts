@@ -374,4 +374,4 @@ it('one identity cannot fill the list of known sessions, so ten new senders are 
     const newcomer = await Correspondent.no(suite, n, 0)
     expect(await bob.reads(await newcomer.writes(bob, 'hello', { oneTime: false }))).toBe('hello')
   }
-}, 60_000)
+})

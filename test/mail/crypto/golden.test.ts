@@ -27,7 +27,7 @@ beforeAll(async () => {
   await alice.reads(envelopes[1]!)
   envelopes.push(await alice.writes(bob, 'x'.repeat(3_000)))
   envelopes.push(await bob.writes(await Correspondent.no(suite, 3, 0), 'hello'))
-}, 60_000)
+})
 
 describe('mail encryption', () => {
   it('matches the golden bytes of a prekey publication', () => {

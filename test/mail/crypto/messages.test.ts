@@ -244,7 +244,7 @@ describe('an established session', () => {
       }),
       { numRuns: cases(25) },
     )
-  }, 60_000)
+  })
 })
 
 describe('first messages from both sides at once', () => {

@@ -4,14 +4,11 @@
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
 import { fileOf } from '../../../scripts/reference/api-pages.ts'
 import { ENTRY_POINTS, exportsOf, publicApi } from '../../../scripts/reference/public-api.ts'
 import { findUnstatedOutput, getStatedOutput, SAMPLES } from '../../support/samples.ts'
-
-// A test compiles the whole client several times, while the other tests use the same cores.
-vi.setConfig({ testTimeout: 180_000 })
 
 /** Declarations for the names that a documentation page introduces before its examples use them. */
 const KNOWN = `import type { PeerId, Room, RoomChannel, Waypost } from 'waypost'

@@ -184,7 +184,7 @@ describe('the room client', () => {
       }),
       { numRuns: cases(1_000) },
     )
-  }, 60_000)
+  })
 
   it('has the same roster as the room after the network recovers', () => {
     fc.assert(
@@ -229,7 +229,7 @@ describe('the room client', () => {
       ),
       { numRuns: cases(500) },
     )
-  }, 60_000)
+  })
 
   it('ends exactly once when it leaves, with no members and no timers left', () => {
     fc.assert(
@@ -255,5 +255,5 @@ describe('the room client', () => {
       }),
       { numRuns: cases(200) },
     )
-  }, 60_000)
+  })
 })

@@ -150,7 +150,7 @@ describe('the room’s rate limit', () => {
       ),
       { numRuns: cases(60) },
     )
-  }, 60_000)
+  })
 
   it('the send queue uses the full rate limit by packing small relayed frames into full batches', () => {
     const outgoing = allowed()

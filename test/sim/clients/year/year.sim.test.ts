@@ -3,9 +3,7 @@
 import { expect, it } from 'vitest'
 import { playYear } from './year.ts'
 
-it('loses nothing and does not age during five months in a team of five', {
-  timeout: 400_000,
-}, async () => {
+it('loses nothing and does not age during five months in a team of five', async () => {
   const { faults, counts } = await playYear({ people: 5, months: 5, seed: 1, print() {} })
 
   expect(faults).toEqual([])
