@@ -42,7 +42,7 @@ const LONGER = [
   'load-balancing/failover.sim',
   'mail/{forgeries,implementations,secrecy,bursts.sim,refused-puts.sim}',
   'monitoring/visits.sim',
-  'private/{attacks,routes}.sim',
+  'private/{attacks,idle,routes}.sim',
   'project/{endless-joins.sim,ledger-outage.sim,removed-device.sim,cli,vars,worker-bundle}',
   'server/large-log',
   'streams/schedules',
