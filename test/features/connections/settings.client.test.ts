@@ -80,11 +80,12 @@ it.each([
   { priorityRatio: 1, min: 9, max: 11 },
   { priorityRatio: 4, min: 1, max: 2 },
 ])(
-  'gives low-priority messages their share of a busy link with priorityRatio $priorityRatio',
+  'gives low-priority messages their share of a burst with priorityRatio $priorityRatio',
   async (row) => {
-    const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
+    // The slow listener holds up only its own priority, which is `normal`.
+    const { waypost, bobId, numbers, seen } = await withSlowMember()
     await configure(waypost, { priorityRatio: row.priorityRatio })
-    const sends = [numbers.send('probe', { to: bobId })]
+    const sends: Promise<unknown>[] = []
 
     for (const priority of ['high', 'low'] as const) {
       for (let i = 0; i < 30; i++) {
@@ -92,11 +93,9 @@ it.each([
       }
     }
 
-    await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBeGreaterThanOrEqual(60)
-    resume()
     await Promise.all(sends)
-    await expect.poll(() => seen.numbers.length).toBe(61)
-    const lows = seen.numbers.slice(0, 21).filter((each) => each === 'low').length
+    await expect.poll(() => seen.numbers.length).toBe(60)
+    const lows = seen.numbers.slice(0, 20).filter((each) => each === 'low').length
     expect(lows).toBeGreaterThanOrEqual(row.min)
     expect(lows).toBeLessThanOrEqual(row.max)
   },
