@@ -260,7 +260,7 @@ export const SETTINGS = {
     parseOptionalSecret,
   ),
   PASS_SECRET_PREVIOUS: secret(
-    'The previous `PASS_SECRET`. Keep it for an hour after a rotation, so that existing passes stay valid',
+    'The previous `PASS_SECRET`. Keep it for an hour and ten minutes after a rotation, so that existing passes stay valid',
     parseOptionalSecret,
   ),
   ADMIN_TOKEN: secret(

@@ -5,8 +5,8 @@ import { open } from './open.ts'
 
 /**
  * Lets connected peers tell each other about the peers and edges that they know. `dht.peers()`
- * needs it, so call this first. If `edge` is a list, a client of an open edge can then also switch
- * to an edge that its peers recommend.
+ * needs it, unless you ask for a capability. If `edge` is a list, a client of an open edge can then
+ * also switch to an edge that its peers recommend.
  *
  * @example
  * enablePeerExchange(createClient({ edge: ['/edge'] }))

@@ -1,5 +1,5 @@
 // Tests which scripts a page loads and when, if the application bundles the package with Vite.
-// docs/decisions/0022-client-startup.md explains what the sizes consist of.
+// `npm run size` shows what the sizes consist of.
 
 import type { Page, Route } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'

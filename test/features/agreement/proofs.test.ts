@@ -132,6 +132,14 @@ it('requires a proof to start at the expected founding decision and to contain a
   expect(await verdictOn(encodeProof(founding, [valid, valid]), founding.id)).toBe('invalid')
 })
 
+it('rejects a proof that starts at a list of members instead of the founding proposal', async () => {
+  const list = { ...proposal, proposer: 'ada', key: 'members', value: ['ada', 'bob', 'cy'] }
+  const members = await realProposal(founding.id, list)
+  const certificate = await certify(new Epoch(members), COMMIT, proposal, [ada, bob, cy])
+
+  expect(await verdictOn(encodeProof(members, [certificate]), members.id)).toBe('invalid')
+})
+
 it('counts only the votes of validators', async () => {
   const listed = await realFounding(['ada', 'bob', 'cy', 'eve'], ['ada', 'bob'])
   const decided = await realProposal(listed.id, { ...proposal, proposer: 'ada' })

@@ -97,13 +97,13 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
 async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
   const { take, counted, isDone } = cursorOn(proof)
   let epoch = await parseProposal(counted(2))
-  need(epoch.id.toString('base64url') === id)
+  need(epoch.id.toString('base64url') === id && epoch.key === 'founding')
 
-  const agreement = epoch.key === 'founding' ? epoch.id : epoch.agreement
+  const agreement = epoch.id
   let last: Verified | undefined
 
   while (!isDone()) {
-    need(epoch.key === 'members' || (epoch.key === 'founding' && last === undefined))
+    need(epoch.key === 'members' || last === undefined)
     const header = take(4 + 1 + 4 + 32)
     const number = header.readUInt32BE(0)
     const proposal = await parseProposal(counted(2))

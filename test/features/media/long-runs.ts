@@ -127,8 +127,7 @@ async function survivesRestart(pair: readonly Caller[], restarting: Caller): Pro
 /**
  * Restarts ICE in calls between Firefox and Chromium, from each side in turn. The browser that
  * starts a call is its controlling ICE agent, so there is one call for each. Chromium always gets
- * its candidates late, which is what used to stall calls (decision 7). In every second pair of
- * restarts, Firefox does too.
+ * its candidates late, which can stall a call. In every second pair of restarts, Firefox does too.
  */
 const restarts: LongRun = {
   size: 20,

@@ -1,6 +1,7 @@
 // Verifies the proof of an agreement's decision offline. A *certificate* holds the votes that
-// decided a proposal. The verifier trusts one list of members, the *anchor*. Members can change, so
-// a proof has a certificate for each later list, and finally the one for the decision itself.
+// decided a proposal. The verifier trusts the founding proposal, whose id is the agreement's.
+// Members can change, so a proof has a certificate for each later list of them, and finally the one
+// for the decision itself.
 
 import { tryDecode } from '../../../core/base/formats/basic-codecs.ts'
 import { Epoch } from '../epoch.ts'
@@ -9,33 +10,30 @@ import { type Crypto, hasQuorum } from './signatures.ts'
 import { certificateWithIds, PROOF, proposalWithIds } from './wire.ts'
 
 /**
- * Resolves to the proof's last certificate if the proof starts at the trusted proposal and every
- * certificate is valid, and otherwise to undefined.
+ * Resolves to the proof's last certificate if the proof starts at this agreement's founding
+ * proposal and every certificate is valid, and otherwise to undefined.
  */
 export async function checkProof(
   crypto: Crypto,
   proof: Uint8Array,
-  trustedId: string,
+  agreement: string,
 ): Promise<Certificate | undefined> {
   const parsed = tryDecode(PROOF, proof)
   if (parsed === undefined) {
     return undefined
   }
 
-  let previousProposal = await proposalWithIds(crypto.hash, parsed.anchor)
-  if (previousProposal.id !== trustedId) {
+  let previousProposal = await proposalWithIds(crypto.hash, parsed.founding)
+  if (previousProposal.id !== agreement || previousProposal.key !== 'founding') {
     return undefined
   }
 
-  // The id of an agreement is the id of its founding proposal, which all later proposals name.
-  const agreement = previousProposal.key === 'founding' ? trustedId : previousProposal.agreement
   let lastCertificate: Certificate | undefined
 
   // Each certificate must be signed by the members that the previous proposal lists.
   for (const certificate of parsed.certificates) {
-    // Only a `members` decision lists members, or the founding proposal at the start of the chain.
-    const isFoundingAnchor = previousProposal.key === 'founding' && lastCertificate === undefined
-    if (previousProposal.key !== 'members' && !isFoundingAnchor) {
+    // After the founding proposal, only a `members` decision lists members.
+    if (lastCertificate !== undefined && previousProposal.key !== 'members') {
       return undefined
     }
 

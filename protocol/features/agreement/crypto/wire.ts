@@ -66,8 +66,8 @@ const CERTIFICATE = t.record({
   proposal: PROPOSAL,
   votes: t.list(t.record(SIGNED), { count: t.u16, max: VALIDATORS_MAX }),
 })
-/** A trusted list of members, and the certificates that lead from it to a decision. */
-export const PROOF = t.record({ anchor: PROPOSAL, certificates: t.list(CERTIFICATE) })
+/** The founding proposal, and the certificates that lead from it to a decision. */
+export const PROOF = t.record({ founding: PROPOSAL, certificates: t.list(CERTIFICATE) })
 
 /** A message's first byte is the position of its kind in this object. */
 const MESSAGE_KINDS = {
@@ -112,15 +112,12 @@ export function encodeMessage(message: Message): Uint8Array {
   return t.encode(MESSAGE, message.kind === 'certificate' ? withSortedVotes(message) : message)
 }
 
-/**
- * `anchor` is a proposal that lists the members. `certificates` cover each later change of members,
- * followed by the decision itself.
- */
+/** `certificates` cover each change of members, followed by the decision itself. */
 export function encodeProof(
-  anchor: SignedProposal,
+  founding: SignedProposal,
   certificates: readonly Certificate[],
 ): Uint8Array<ArrayBuffer> {
-  return t.encode(PROOF, { anchor, certificates: certificates.map(withSortedVotes) }).slice()
+  return t.encode(PROOF, { founding, certificates: certificates.map(withSortedVotes) }).slice()
 }
 
 /** Verifiers require this order, because it shows that no signer is repeated. */
