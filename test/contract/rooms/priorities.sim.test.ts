@@ -162,6 +162,17 @@ describe.each(['one peer', 'a room'])('a critical message to %s', (whom) => {
     expect(bob.received).toEqual(['alarm'])
   })
 
+  it('takes the relay too while the link is busy with low messages', async () => {
+    const { ada, bob } = await fillRoom(team, 3, DIRECT)
+    saturate(ada, 300, 'low', { to: bob.id })
+    await team.advance(3 * SECOND)
+    ada.tab.page.directCutUntilMs.set(bob.tab.page, team.world.nowMs + 3 * SECOND)
+
+    sendAlarm(ada, bob)
+    await team.advance(SECOND / 4)
+    expect(bob.received).toContain('alarm')
+  })
+
   it('does not wait for an edge that has just failed', async () => {
     const { ada, bob } = await fillRoom(team, 3, DIRECT)
     ada.tab.page.upStalledUntilMs = team.world.nowMs + 3 * SECOND
