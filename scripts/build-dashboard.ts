@@ -13,7 +13,7 @@ import { basename, join, parse } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import type { Plugin as ClientPlugin } from 'rolldown'
 import { DASHBOARD_FOLDER, storedName } from '../protocol/core/edge/dashboard-assets.ts'
-import { bundlePlaygroundDevice } from './build-playground.ts'
+import { bundleDevice } from './build-playground.ts'
 import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
 import { root } from './paths.ts'
@@ -49,7 +49,8 @@ export async function dashboardFiles(
   })
 
   return new Map([
-    ['playground-device.js', await bundlePlaygroundDevice(plugins)],
+    ['playground-device.js', await bundleDevice('dashboard/playground/device/main.ts', plugins)],
+    ['gossip-device.js', await bundleDevice('dashboard/gossip/device/main.ts', plugins)],
     ...pages.map((name) => [name, readFileSync(join(source, name))] as const),
     ...outputFiles.map(({ path, contents }) => [basename(path), contents] as const),
     ...(await bundlePageClient(plugins)).map(

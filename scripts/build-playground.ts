@@ -1,16 +1,16 @@
-// Bundles the script that each of the playground's devices runs.
+// Bundles the scripts that run in the devices of the playground and of the Gossip page.
 
 import { type Plugin, rolldown } from 'rolldown'
 import { root } from './paths.ts'
 
 /**
- * The script is a single file, so that a device never has to download code from an edge that it
+ * Each script is a single file, so that a device never has to download code from an edge that it
  * has been cut off from.
  */
-export async function bundlePlaygroundDevice(plugins: readonly Plugin[] = []): Promise<Uint8Array> {
+export async function bundleDevice(input: string, plugins: readonly Plugin[] = []): Promise<Uint8Array> {
   await using bundle = await rolldown({
     cwd: root,
-    input: 'dashboard/playground/device/main.ts',
+    input,
     platform: 'browser',
     external: /^node:/,
     plugins: [...plugins],

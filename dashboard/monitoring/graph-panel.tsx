@@ -1,14 +1,15 @@
 // The Topology panel: the graph, its legend, the peer list and the peer details. They all share one
 // selected peer.
 
-import { useLayoutEffect, useMemo, useRef, useState } from 'hono/jsx/dom'
+import { useLayoutEffect, useMemo, useState } from 'hono/jsx/dom'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import { count, plural } from '../format.ts'
 import { Problem } from '../ui/form.tsx'
 import { Panel } from '../ui/panel.tsx'
 import { useStore } from '../ui/store.ts'
-import { GraphView } from './graph/graph-view.ts'
+import type { GraphView } from './graph/graph-view.ts'
 import { FAST_MS, SLOW_MS } from './graph/layout.ts'
+import { useGraph } from './graph/use-graph.ts'
 import { knownPeers } from './known-peers.ts'
 import { describePaths, GROUPS, groupLabel, peerGroup } from './labels.ts'
 import { PeerDetails } from './peer-details.tsx'
@@ -26,16 +27,8 @@ type GraphPanelProps = PollingProps & { readonly revision: unknown }
 export function GraphPanel(props: GraphPanelProps) {
   const { topology, isLoaded, failure } = useTopology(props)
   const [selected, setSelected] = useState<string | undefined>(undefined)
-  const [view, setView] = useState<GraphView | undefined>(undefined)
-  const canvas = useRef<HTMLCanvasElement>(null)
+  const { canvas, view } = useGraph(topology, setSelected)
 
-  useLayoutEffect(() => {
-    const created = new GraphView(canvas.current as HTMLCanvasElement, setSelected)
-    setView(created)
-    return () => created.dispose()
-  }, [])
-
-  useLayoutEffect(() => view?.show(topology), [view, topology])
   useLayoutEffect(() => view?.select(selected), [view, selected])
 
   const toolbar = (

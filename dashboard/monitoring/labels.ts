@@ -13,7 +13,7 @@ const TIER_LABELS: Readonly<Record<string, string>> = {
   phone: 'Phones',
 }
 
-/** The groups of peers, in the order of the legend. Each has a colour in network.css. */
+/** The groups of peers, in the order of the legend. Each has a colour in graph.css. */
 export const GROUPS = [...Object.keys(TIER_LABELS), ...REGION_ORDER]
 
 /** Peers are coloured by their tier (the kind of device) if it is known, or else by region. */

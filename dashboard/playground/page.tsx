@@ -3,15 +3,14 @@
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { checkHealth } from '../edge/health.ts'
 import type { PageProps } from '../router.ts'
+import { useRefresh } from '../ui/refresh.ts'
+import { Switch } from '../ui/switch.tsx'
 import type { User } from './device/user.ts'
 import { EdgeView } from './edge-view.tsx'
 import { EXPERIMENTS, type Experiment, WELCOME, WIRETAP } from './experiments.ts'
 import { Playground } from './playground.ts'
 import { VISITOR } from './stage.ts'
 import { UserWindow } from './user-window.tsx'
-
-/** Round-trip times change without an event, so the page also renders at this interval. */
-const REFRESH_MS = 1_000
 
 export function Page({ isVisible }: PageProps) {
   const playground = usePlayground(isVisible)
@@ -92,29 +91,15 @@ function focusSwitches(): void {
   document.querySelector<HTMLElement>('.switches button')?.focus()
 }
 
-/** Starts the playground, and renders its changes at most once per animation frame. */
+/** Starts the playground, and renders its changes. */
 function usePlayground(isVisible: boolean): Playground {
-  // Nothing reads this state. Setting it to a new time is what causes a render.
-  const [, setRenderedAt] = useState(0)
-  const [playground] = useState(() => {
-    let animationFrame = 0
-
-    return new Playground(() => {
-      cancelAnimationFrame(animationFrame)
-      animationFrame = requestAnimationFrame(setRenderedAt)
-    })
-  })
+  const refresh = useRefresh(isVisible)
+  const [playground] = useState(() => new Playground(refresh))
 
   useLayoutEffect(() => {
     void playground.start()
     return () => playground.stop('The playground was closed.')
   }, [playground])
-
-  useLayoutEffect(() => {
-    const refresh = () => setRenderedAt(performance.now())
-    const timer = isVisible ? setInterval(refresh, REFRESH_MS) : undefined
-    return () => clearInterval(timer)
-  }, [isVisible])
 
   return playground
 }
@@ -132,26 +117,17 @@ const TOKEN =
 function Switches({ playground }: Props) {
   return (
     <div class="switches">
-      {EXPERIMENTS.map((experiment) => {
-        const isOn = playground.isSwitchedOn(experiment)
-        // An experiment that cannot be stopped runs once, and so is an ordinary button.
-        const isSwitch = experiment.offScript !== undefined
-        const aria = isSwitch ? { role: 'switch', 'aria-checked': String(isOn) } : {}
-
-        return (
-          <button
-            key={experiment.title}
-            type="button"
-            class={experiment === playground.experiment ? 'current' : ''}
-            disabled={playground.state.phase !== 'ready'}
-            onClick={() => playground.toggle(experiment)}
-            {...aria}
-          >
-            <span>{experiment.title}</span>
-            <i aria-hidden="true" />
-          </button>
-        )
-      })}
+      {EXPERIMENTS.map((experiment) => (
+        <Switch
+          key={experiment.title}
+          title={experiment.title}
+          // An experiment that cannot be stopped runs once.
+          isOn={experiment.offScript && playground.isSwitchedOn(experiment)}
+          isCurrent={experiment === playground.experiment}
+          disabled={playground.state.phase !== 'ready'}
+          onClick={() => playground.toggle(experiment)}
+        />
+      ))}
     </div>
   )
 }

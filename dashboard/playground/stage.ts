@@ -6,7 +6,10 @@ import { addKnownPeers } from '../monitoring/known-peers.ts'
 import type { Device } from './device/main.ts'
 import type { EdgeFrame } from './device/network.ts'
 import type { User } from './device/user.ts'
+import { openDevice } from './open-device.ts'
 import { loadVisit, type Visit } from './visit.ts'
+
+const DEVICE_SCRIPT = 'playground-device.js'
 
 export const GUESTS = ['Cleo', 'Dev', 'Emi', 'Finn']
 /** The user in a second tab. */
@@ -46,7 +49,7 @@ export async function openStage(signal: AbortSignal, onChange: () => void): Prom
 
 /** Joins Ada and Bob, who are in another tab, as a third user. */
 export async function openVisitor(signal: AbortSignal, onChange: () => void): Promise<User> {
-  const device = await openDevice(VISITOR, signal)
+  const device = await openDevice<Device>(DEVICE_SCRIPT, VISITOR, signal)
   return orAborted(device.openUser({ name: VISITOR, visit: loadVisit(), onChange }), signal)
 }
 
@@ -102,8 +105,6 @@ class Guests {
 }
 
 // ---- devices ------------------------------------------------------------------------------------
-//
-// A device is a hidden iframe with its own clients, whose connections we can cut separately.
 
 /** What is cut: all direct connections, all connections to the edge, or all of Bob's. */
 export type Outage = 'direct' | 'edge' | 'bob'
@@ -124,7 +125,7 @@ class Devices {
   /** Opens a device, to which all current and later outages apply. The signal removes it. */
   async add(name: string, signal: AbortSignal): Promise<Device> {
     signal.addEventListener('abort', () => this.#byName.delete(name))
-    const device = await openDevice(name, signal)
+    const device = await openDevice<Device>(DEVICE_SCRIPT, name, signal)
 
     this.#byName.set(name, device)
     this.#applyOutages()
@@ -152,46 +153,6 @@ class Devices {
 
     this.#onChange()
   }
-}
-
-/** The signal removes the device. To its clients, that is the same as a tab that is closed. */
-function openDevice(name: string, signal: AbortSignal): Promise<Device> {
-  signal.throwIfAborted()
-
-  const iframe = document.createElement('iframe')
-  iframe.name = name
-  iframe.hidden = true
-  signal.addEventListener('abort', () => iframe.remove())
-
-  return orAborted(startDevice(iframe), signal)
-}
-
-/**
- * Adds a blank iframe to the page, and runs the device's script in it. `srcdoc` would be shorter,
- * but in such an iframe Firefox ESR 153 does not count WebSockets as `connect-src 'self'`
- * (2026-12-28).
- */
-async function startDevice(iframe: HTMLIFrameElement): Promise<Device> {
-  await new Promise((resolve) => {
-    iframe.onload = resolve
-    document.body.append(iframe)
-  })
-
-  const iframeWindow = iframe.contentWindow as Window & { device?: Device }
-  const script = iframeWindow.document.createElement('script')
-  script.type = 'module'
-  script.src = new URL('playground-device.js', location.href).href
-  await new Promise((resolve) => {
-    script.onload = resolve
-    script.onerror = resolve
-    iframeWindow.document.head.append(script)
-  })
-
-  if (iframeWindow.device === undefined) {
-    throw new Error(`${script.src} could not be loaded`)
-  }
-
-  return iframeWindow.device
 }
 
 // ---- the wiretap --------------------------------------------------------------------------------

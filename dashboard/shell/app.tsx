@@ -19,6 +19,9 @@ const ACCESS_NOTICES: Readonly<Record<Access, string>> = {
   unknown: '',
 }
 
+/** These pages run clients without a login, so they need an open edge. */
+const hasDemoUsers = (page: PageName) => page === 'try' || page === 'gossip'
+
 export function App() {
   const [access, setAccess] = useState<Access | undefined>(undefined)
   const { current, visited } = useNavigation(access)
@@ -40,8 +43,8 @@ export function App() {
       <main>
         <EdgeNotice />
         {[...visited].map(([name, subpath]) =>
-          name === 'try' && isEdgeClosed ? (
-            <PlaygroundUnavailable key={name} isVisible={name === current} />
+          hasDemoUsers(name) && isEdgeClosed ? (
+            <DemoUnavailable key={name} name={name} isVisible={name === current} />
           ) : (
             <LazyPage key={name} name={name} subpath={subpath} isVisible={name === current} />
           ),
@@ -55,7 +58,7 @@ export function App() {
   )
 }
 
-/** `access` is undefined until the edge has answered. Only the playground has to wait for it. */
+/** `access` is undefined until the edge has answered. Only demo users have to wait for it. */
 function useNavigation(access: Access | undefined): Navigation {
   const [navigation, setNavigation] = useState<Navigation>({
     current: undefined,
@@ -68,7 +71,7 @@ function useNavigation(access: Access | undefined): Navigation {
 
     function navigate() {
       const { page, subpath } = parseRoute(location.hash || firstPage)
-      if (page === 'try' && access === undefined) {
+      if (hasDemoUsers(page) && access === undefined) {
         return
       }
 
@@ -116,12 +119,12 @@ function describeProblem(health: EdgeHealth): string | undefined {
     : describeVerdict({ status: kind, reason })
 }
 
-function PlaygroundUnavailable({ isVisible }: { isVisible: boolean }) {
+function DemoUnavailable({ name, isVisible }: { name: PageName; isVisible: boolean }) {
   return (
-    <section class="panel message-panel" id="page-try" hidden={!isVisible}>
-      <h2>The playground needs an open edge</h2>
+    <section class="panel message-panel" id={`page-${name}`} hidden={!isVisible}>
+      <h2>This page needs an open edge</h2>
       <p>
-        This edge admits only your application’s users, and the playground’s users have no login.
+        This edge admits only your application’s users, and Ada and Bob have no login.
       </p>
       <a class="button primary" href="#network">
         See the network’s status

@@ -20,6 +20,7 @@ export const PAGES: Readonly<Record<PageName, PageEntry>> = {
     style: 'playground.css',
     load: () => import('../playground/page.tsx'),
   },
+  gossip: { title: 'Gossip', style: 'gossip.css', load: () => import('../gossip/page.tsx') },
   network: {
     title: 'Network',
     style: 'network.css',

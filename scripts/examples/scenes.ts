@@ -190,11 +190,14 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
 
   async publish(open) {
     const author = await open('Curious Fox')
+    await shows(author, 'Found version 1')
     await author
-      .getByRole('textbox', { name: 'Your note' })
-      .fill('Board games on Friday\n\nWe meet at seven, at the café by the river. Bring a friend!')
+      .getByRole('textbox', { name: 'Ada’s note' })
+      .fill('Board games on Friday\n\nWe meet at eight, at the café by the river. Bring a friend!')
     await click(author, 'Publish')
-    await author.getByText('Content id').waitFor()
+    await shows(author, 'Found version 2')
+    await click(author, 'Take Ada offline')
+    await shows(author, 'while Ada was offline')
 
     return author
   },

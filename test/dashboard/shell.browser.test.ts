@@ -37,7 +37,9 @@ it("opens on the network's status if the edge is closed", async () => {
   expect(await tab.find('.problem:visible').count()).toBe(0)
 
   await tab.page.getByRole('link', { name: 'Playground' }).click()
-  await tab.shows('#page-try', 'The playground needs an open edge')
+  await tab.shows('#page-try', 'This page needs an open edge')
+  await tab.page.getByRole('link', { name: 'Gossip' }).click()
+  await tab.shows('#page-gossip', 'This page needs an open edge')
   expect(tab.errors).toEqual([])
 })
 

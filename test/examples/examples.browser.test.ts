@@ -234,25 +234,6 @@ it("the video-call example shows a caller's camera and name, mutes her, and remo
   await expectAccessible(bob)
 })
 
-it('the publish example shows the latest note to a stranger, after its author has left', async () => {
-  const author = await open('publish/')
-  for (const note of ['A first draft', 'The final text']) {
-    await author.getByLabel('Your note').fill(note)
-    await button(author, 'Publish').click()
-    await shows(author, '#note', note)
-  }
-
-  const link = await author.getByLabel('Link', { exact: true }).inputValue()
-  await expectAccessible(author)
-  await author.close()
-
-  const reader = await browser.emptyPage()
-  await reader.goto(link)
-  await shows(reader, '#note', 'The final text')
-  expect(await button(reader, 'Publish').isVisible()).toBe(false)
-  await expectAccessible(reader)
-})
-
 const drop = (page: Page, name: string, buffer: Buffer, mimeType = '') =>
   page.setInputFiles('[type=file]', { name, mimeType, buffer })
 

@@ -43,7 +43,7 @@ export function radiusAt(scale: number): number {
 
 export type Palette = ReturnType<typeof readPalette>
 
-/** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
+/** Reads the graph's colours from graph.css, because a canvas cannot use CSS variables. */
 export function readPalette(element: Element) {
   const style = getComputedStyle(element)
   const groups = new Map(GROUPS.map((name) => [name, resolveColor(`group-${name}`)]))

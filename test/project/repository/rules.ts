@@ -206,11 +206,11 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  // The playground's devices run an application, which imports the package's entry points.
+  // The dashboard's devices run applications, which import the package's entry points.
   // In place of Yjs itself, they import what the documents re-export.
   const isEntry =
     (to.layer === 'client' && to.rest === PUBLIC_ENTRY) || target === DOCUMENT_INTERNALS
-  if (path.startsWith('dashboard/playground/device/') && isEntry) {
+  if (/^dashboard\/(?:playground|gossip)\/device\//.test(path) && isEntry) {
     return undefined
   }
 
