@@ -7,7 +7,10 @@ import { root } from './paths.ts'
  * Each script is a single file, so that a device never has to download code from an edge that it
  * has been cut off from.
  */
-export async function bundleDevice(input: string, plugins: readonly Plugin[] = []): Promise<Uint8Array> {
+export async function bundleDevice(
+  input: string,
+  plugins: readonly Plugin[] = [],
+): Promise<Uint8Array> {
   await using bundle = await rolldown({
     cwd: root,
     input,

@@ -48,7 +48,8 @@ function Gossip() {
         </h2>
         <p>
           Six real peers in this tab subscribe to a topic with <code>mesh: true</code>. They get
-          each message from your edge or from each other, whichever comes first.
+          each message from your edge or from each other, whichever comes first. Cut off the edge to
+          see the difference.
         </p>
       </div>
       <form onSubmit={handleSubmit(send)}>
@@ -97,7 +98,7 @@ interface Props {
 
 function Links({ subscribers, onPick }: Props & { onPick(name: string): void }) {
   const { topology, onlineCount, directLinkCount } = subscribers
-  const { canvas } = useGraph(topology, (name) => name && NAMES.includes(name) && onPick(name))
+  const { canvas } = useGraph(topology, (name) => name && onPick(name))
 
   const summary = (
     <p id="gossip-summary">
@@ -127,10 +128,10 @@ function Links({ subscribers, onPick }: Props & { onPick(name: string): void }) 
           <span class="halo" /> has the message
         </li>
         <li>
-          <span class="stroke" /> direct link
+          <span class="stroke" /> direct link (thicker if faster)
         </li>
         <li>
-          <span class="stroke" data-path="relay" /> to or through the edge
+          <span class="stroke" data-path="relay" /> relayed link
         </li>
       </ul>
       <small>
@@ -188,8 +189,18 @@ function describeSpread(message: Message): string {
 
   const slowestMs = Math.max(...arrivals.map(({ afterMs }) => afterMs))
   const fromEdge = arrivals.filter(({ via }) => via === 'relay').length
-  const ways = `${fromEdge} from the edge, and ${RECEIVERS - fromEdge} from a peer`
-  return `Everyone had it after ${latency(slowestMs)}: ${ways}.`
+  return `Everyone had it after ${latency(slowestMs)}, ${describeSources(fromEdge)}.`
+}
+
+function describeSources(fromEdge: number): string {
+  switch (fromEdge) {
+    case 0:
+      return 'without the edge'
+    case RECEIVERS:
+      return 'from the edge'
+    default:
+      return `${fromEdge} from the edge and ${RECEIVERS - fromEdge} from a peer`
+  }
 }
 
 function listColumns({ sender, arrivals, confirmation }: Message): Column<string>[] {

@@ -153,33 +153,39 @@ export class Subscribers {
   }
 
   get directLinkCount(): number {
-    return this.#listPeerLinks().filter(({ path }) => path === 'direct').length
+    return this.#listLinks().filter(({ path }) => path === 'direct').length
   }
 
-  /** The peers, followed by the edge. Those who have the latest message are highlighted. */
+  /**
+   * The peers that have the latest message are highlighted. Those that reach the edge are drawn as
+   * the members of a room, which gives them an outline. We know no regions or times of joining.
+   */
   get topology(): Topology {
     const [latest] = this.messages
-    const peers = NAMES.map((name) => ({
-      ...toNode(name),
-      isHighlighted: latest !== undefined && (latest.sender === name || latest.arrivals.has(name)),
-    }))
-
-    const edge: TopologyPeer = { ...toNode('Your edge'), tier: 'server' }
-    const edgeLinks = this.#subscribers.flatMap(({ topic }, a): TopologyLink[] =>
-      topic.state === 'online' ? [{ a, b: peers.length, path: 'relay', rttMs: null }] : [],
+    const peers = this.#subscribers.map(
+      ({ name, topic }): TopologyPeer => ({
+        id: name,
+        name,
+        isHighlighted: latest?.sender === name || latest?.arrivals.has(name) === true,
+        rooms: topic.state === 'online' ? [0] : [],
+        region: 'unknown',
+        sinceMs: 0,
+      }),
     )
 
     return {
+      peers,
+      rooms: [
+        { id: 0, name: 'Connected to your edge', members: this.onlineCount, region: 'unknown' },
+      ],
+      links: this.#listLinks(),
       atMs: Date.now(),
       truncated: false,
-      rooms: [],
-      peers: [...peers, edge],
-      links: [...this.#listPeerLinks(), ...edgeLinks],
     }
   }
 
   /** A link counts once both ends can use it, and as direct once both ends say so. */
-  #listPeerLinks(): TopologyLink[] {
+  #listLinks(): TopologyLink[] {
     const linksByPeer = this.#subscribers.map(({ waypost }) => waypost.status().links)
     const findLink = (from: number, to: number) =>
       linksByPeer[from]?.find(({ peer, via }) => peer === this.#subscribers[to]?.waypost.id && via)
@@ -197,9 +203,4 @@ export class Subscribers {
 
     return links
   }
-}
-
-/** This page knows no regions, rooms or times of joining. */
-function toNode(name: string): TopologyPeer {
-  return { id: name, name, region: 'unknown', rooms: [], sinceMs: 0 }
 }

@@ -6,7 +6,11 @@ import { orAborted } from '../../protocol/core/base/promises.ts'
  * Runs a script of the build in a new device, and resolves to the global `device` that it defines.
  * The signal removes the device. To its clients, that is the same as a tab that is closed.
  */
-export function openDevice<Device>(script: string, name: string, signal: AbortSignal): Promise<Device> {
+export function openDevice<Device>(
+  script: string,
+  name: string,
+  signal: AbortSignal,
+): Promise<Device> {
   signal.throwIfAborted()
 
   const iframe = document.createElement('iframe')

@@ -123,9 +123,7 @@ function DemoUnavailable({ name, isVisible }: { name: PageName; isVisible: boole
   return (
     <section class="panel message-panel" id={`page-${name}`} hidden={!isVisible}>
       <h2>This page needs an open edge</h2>
-      <p>
-        This edge admits only your application’s users, and Ada and Bob have no login.
-      </p>
+      <p>This edge admits only your application’s users, and Ada and Bob have no login.</p>
       <a class="button primary" href="#network">
         See the network’s status
       </a>

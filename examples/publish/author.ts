@@ -1,6 +1,6 @@
 // The author's page. The visitor writes as Ada, and Bob looks up her note after each step.
-import { hasErrorCode } from 'waypost'
-import { $, el, showError, showStatus } from '../shared/ui.ts'
+import { type HandleState, hasErrorCode } from 'waypost'
+import { $, el, showError } from '../shared/ui.ts'
 import { openAda, openBob } from './peers.ts'
 
 /** For this long after an update, the edge may still answer with the previous version. */
@@ -41,7 +41,7 @@ export async function showAuthorPage(edge: string, name: string) {
       }
 
       $('#found').textContent = ''
-      log('Found nothing. The note has expired, or was never published.')
+      log('Found nothing. The note has expired, so publish it again.')
       return undefined
     }
   }
@@ -83,24 +83,30 @@ let lastStep = Promise.resolve()
 /** Runs a step, and shows its progress and its error. */
 function run(progress: string, step: () => Promise<unknown>): Promise<void> {
   lastStep = lastStep.then(async () => {
-    Object.assign($('#status'), { className: 'status loading', textContent: progress })
+    showPill('#status', 'loading', progress)
     showError()
 
-    await step().then(
-      () => showStatus('online'),
-      (error) => showStatus('offline', error),
-    )
+    try {
+      await step()
+      showPill('#status', 'online', 'Ready')
+    } catch (error) {
+      showPill('#status', 'closed', 'Failed')
+      showError(error as Error)
+    }
   })
 
   return lastStep
 }
 
 function showAda(isOnline: boolean) {
-  $('#ada-state').className = isOnline ? 'status online' : 'status closed'
-  $('#ada-state').textContent = isOnline ? 'Online' : 'Offline'
+  showPill('#ada-state', isOnline ? 'online' : 'closed', isOnline ? 'Online' : 'Offline')
   $('#toggle').textContent = isOnline ? 'Take Ada offline' : 'Bring Ada back'
   $<HTMLButtonElement>('[type=submit]').disabled = !isOnline
   draft.disabled = !isOnline
+}
+
+function showPill(selector: string, look: HandleState, text: string) {
+  Object.assign($(selector), { className: `status ${look}`, textContent: text })
 }
 
 function log(text: string) {

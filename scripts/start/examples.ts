@@ -24,7 +24,10 @@ export const GALLERY: readonly Example[] = [
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
   { name: 'training', summary: 'Peers train a neural network to read handwritten digits.' },
-  { name: 'publish', summary: 'Ada publishes a note in the DHT, and Bob finds it, even after she has left.' },
+  {
+    name: 'publish',
+    summary: 'Ada publishes a note in the DHT, and Bob finds it, even after she has left.',
+  },
   { name: 'worker', summary: 'Your own server routes beside the edge.', hasServer: true },
   { name: 'partykit', summary: 'An auction that a PartyKit server decides.', hasServer: true },
 ]

@@ -71,7 +71,7 @@ it('links six peers, and spreads a first message by itself', async () => {
 
 it('reaches everyone while the edge is cut off and carries nothing', async () => {
   await flipSwitch()
-  await shows('.outcome', /The server is gone.* Everyone had it .* 0 from the edge/)
+  await shows('.outcome', /The server is gone.* Everyone had it .* without the edge/)
   await shows('#gossip-summary', /15 direct links 0 of 6 reach the edge/)
   await expect.poll(countOpenSockets).toBe(0)
   expect(traffic.splice(0).join()).not.toContain('The server is gone')
