@@ -17,6 +17,7 @@ import { bundlePlaygroundDevice } from './build-playground.ts'
 import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
 import { root } from './paths.ts'
+import { EDGE_SECTIONS, type SectionLinks, type SectionName, siteHeader } from './site-header.ts'
 
 /**
  * Makes the dashboard import the client from `waypost.js`, like any other page, instead of bundling
@@ -28,13 +29,25 @@ const client: Plugin = {
     onResolve({ filter: /\/client\/index\.ts$/ }, () => ({ path: './waypost.js', external: true })),
 }
 
-/** Returns the dashboard's files by name. The plugins apply to the client bundle. */
-export async function dashboardFiles(
-  plugins?: readonly ClientPlugin[],
-): Promise<ReadonlyMap<string, Uint8Array>> {
+interface DashboardOptions {
+  /** These apply to the client bundle. */
+  readonly plugins?: readonly ClientPlugin[]
+  /** What the header links to. */
+  readonly sections?: SectionLinks
+}
+
+/** Returns the dashboard's files by name. */
+export async function dashboardFiles({
+  plugins,
+  sections = EDGE_SECTIONS,
+}: DashboardOptions = {}): Promise<ReadonlyMap<string, Uint8Array>> {
   const source = join(root, 'dashboard')
   const names = readdirSync(source, { recursive: true, encoding: 'utf8' })
-  const pages = names.filter((name) => /^[^/\\]+\.(html|svg)$/.test(name))
+
+  function withHeader(page: string, section: SectionName): Uint8Array {
+    const html = readFileSync(join(source, page), 'utf8')
+    return Buffer.from(html.replace('<!-- header -->', siteHeader(section, sections)))
+  }
 
   // Each page of the dashboard loads its stylesheet together with its code.
   const entries = names.filter((name) =>
@@ -50,7 +63,9 @@ export async function dashboardFiles(
 
   return new Map([
     ['playground-device.js', await bundlePlaygroundDevice(plugins)],
-    ...pages.map((name) => [name, readFileSync(join(source, name))] as const),
+    ['index.html', withHeader('index.html', 'Dashboard')],
+    ['api.html', withHeader('api.html', 'HTTP API')],
+    ['icon.svg', readFileSync(join(source, 'icon.svg'))],
     ...outputFiles.map(({ path, contents }) => [basename(path), contents] as const),
     ...(await bundlePageClient(plugins)).map(
       ({ fileName, code }) => [fileName, Buffer.from(code)] as const,

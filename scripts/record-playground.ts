@@ -30,8 +30,6 @@ interface Frame {
 
 /** Runs in the page. A screencast leaves out the mouse pointer, so this draws one. */
 function preparePage(): void {
-  document.documentElement.style.setProperty('--sans', 'Inter, system-ui')
-
   const pointer = document.body.appendChild(document.createElement('div'))
   pointer.innerHTML =
     '<svg width="16" height="22"><path d="M1 1v16l4-3.5 3 7 3-1.3-3-6.7h5z" stroke="#fff"/></svg>'

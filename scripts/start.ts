@@ -13,6 +13,7 @@ import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
 import { dist, root } from './paths.ts'
+import { LOCAL_SECTIONS } from './site-header.ts'
 import { type SourceConfig, sourceConfig, workerBundle } from './source-edge.ts'
 import { startPageServer } from './start/page-server.ts'
 
@@ -86,13 +87,7 @@ async function buildWorker(): Promise<Modules> {
 async function buildAssets(): Promise<void> {
   // esbuild is already working on the Worker while we load the dashboard's bundler.
   const { dashboardFiles, writeDashboardAssets } = await import('./build-dashboard.ts')
-  const files = new Map(await dashboardFiles())
-
-  // The dashboard links to the examples and the documentation only if it finds this attribute.
-  const page = new TextDecoder().decode(files.get('index.html'))
-  files.set('index.html', Buffer.from(page.replace('<html', '<html data-checkout')))
-
-  writeDashboardAssets(ASSETS_FOLDER, files)
+  writeDashboardAssets(ASSETS_FOLDER, await dashboardFiles({ sections: LOCAL_SECTIONS }))
 }
 
 /** wrangler.toml holds the safe production defaults, so the permissive local values are set here. */

@@ -101,7 +101,7 @@ const SLOW = [
   '{conformance,apps/frameworks,cli/deploy,cli/serve,server/functions}.build',
   'examples/{examples.browser,nextjs.build,types.build,workspace.build}',
   '{automerge,pages,tinybase,types,webassembly}.recipes',
-  'project/{build-removal.client,operations.client,start.browser}',
+  'project/{build-removal.client,built-site.browser,operations.client,start.browser}',
   'ipfs/{delegated-routing,unixfs}.client',
 
   // These kill, flood or throttle real processes.

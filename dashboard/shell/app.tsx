@@ -36,7 +36,8 @@ export function App() {
 
   return (
     <div>
-      <Header current={current} visited={visited} />
+      <HealthPill />
+      <PageTabs current={current} visited={visited} />
       <main>
         <EdgeNotice />
         {[...visited].map(([name, subpath]) =>
@@ -48,7 +49,6 @@ export function App() {
         )}
       </main>
       <footer class="bottom">
-        <Resources />
         {access && <p id="access">{ACCESS_NOTICES[access]}</p>}
       </footer>
     </div>
@@ -130,10 +130,7 @@ function PlaygroundUnavailable({ isVisible }: { isVisible: boolean }) {
   )
 }
 
-// ---- the header ---------------------------------------------------------------------------------
-
-/** Only `npm start` serves the examples, the samples and the docs. */
-const IS_CHECKOUT = document.documentElement.hasAttribute('data-checkout')
+// ---- what the dashboard adds to the shared header -----------------------------------------------
 
 interface Navigation {
   readonly current: PageName | undefined
@@ -141,44 +138,31 @@ interface Navigation {
   readonly visited: ReadonlyMap<PageName, string>
 }
 
-function Header({ current, visited }: Navigation) {
-  const { tone, text } = describeHealth(useStore(edgeHealth))
-
+function PageTabs({ current, visited }: Navigation) {
   return (
-    <header class="top">
-      <h1>
-        <img src="icon.svg" alt="" width="28" height="28" />
-        Waypost
-      </h1>
-      <nav class="page-tabs" aria-label="Pages">
-        {PAGE_NAMES.map((name) => (
-          <a
-            key={name}
-            href={pageAddress(name, visited.get(name) ?? '')}
-            data-page={name}
-            aria-current={name === current ? 'page' : undefined}
-          >
-            {PAGES[name].title}
-          </a>
-        ))}
-      </nav>
-      <Resources />
-      <a class="pill" id="edge-pill" href="health" data-tone={tone}>
-        {text}
-      </a>
-    </header>
+    <nav class="page-tabs" aria-label="Pages">
+      {PAGE_NAMES.map((name) => (
+        <a
+          key={name}
+          href={pageAddress(name, visited.get(name) ?? '')}
+          aria-current={name === current ? 'page' : undefined}
+        >
+          {PAGES[name].title}
+        </a>
+      ))}
+    </nav>
   )
 }
 
-/** These links are in the header, or in the footer on a phone. */
-function Resources() {
+function HealthPill() {
+  const { tone, text } = describeHealth(useStore(edgeHealth))
+
   return (
-    <nav class="resources" aria-label="Resources">
-      {IS_CHECKOUT && <a href="examples/">Examples</a>}
-      {IS_CHECKOUT && <a href="samples/">Samples</a>}
-      {IS_CHECKOUT && <a href="docs/">Docs</a>}
-      <a href="api.html">HTTP API</a>
-    </nav>
+    <aside class="header-corner" aria-label="Health">
+      <a class="pill" id="edge-pill" href="health" data-tone={tone}>
+        {text}
+      </a>
+    </aside>
   )
 }
 

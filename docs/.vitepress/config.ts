@@ -1,14 +1,17 @@
-// Configures VitePress. scripts/docs.ts writes the pages and the sidebar into the `pages` folder
-// before it starts VitePress.
+// Configures VitePress. scripts/docs/source-folder.ts writes the pages, the sidebar and the header
+// into the `pages` folder before VitePress starts.
 
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
-import { type DefaultTheme, defineConfig, type MarkdownRenderer } from 'vitepress'
+import { fileURLToPath } from 'node:url'
+import { type DefaultTheme, defineConfigWithTheme, type MarkdownRenderer } from 'vitepress'
 import site from './pages/site.json'
 import { slugOf } from './slug.ts'
+import type { ThemeConfig } from './theme/site-navigation.ts'
 
-const { repositoryUrl, sidebar } = site
-const base = `${(process.env.DOCS_BASE ?? '').replace(/\/$/, '')}/`
+const { base, header, repositoryUrl, sidebar } = site
+
+const NAVIGATION = fileURLToPath(new URL('theme/site-navigation.ts', import.meta.url))
 
 /**
  * The first sections of the sidebar start out open. VitePress also opens the one with the current
@@ -25,11 +28,49 @@ const isReference = ({ text }: { text: string }) => text === 'Reference'
 const HIGHLIGHTED =
   /^(?:[jt]sx?|javascript|typescript|vue|svelte|html|css|json|toml|yaml|ini|sh|sql|diff)$/
 
+/** A table's cell with more characters than this holds a phrase, which needs a wide column. */
+const SHORT_CELL_LENGTH_MAX = 20
+
+type Token = ReturnType<MarkdownRenderer['parse']>[number]
+
+/**
+ * Gives the theme what it needs to keep tables readable: the heading of each cell's column, which a
+ * phone shows in front of the cell, and whether the cell holds a phrase.
+ */
+function describeCells(tokens: readonly Token[]): void {
+  const textAfter = (index: number) =>
+    (tokens[index + 1].children ?? []).map(({ content }) => content).join('')
+
+  let headings: string[] = []
+  let cells = 0
+
+  for (const [index, token] of tokens.entries()) {
+    if (token.type === 'table_open') {
+      headings = []
+      cells = 0
+    } else if (token.type === 'th_open') {
+      headings.push(textAfter(index))
+    } else if (token.type === 'td_open') {
+      token.attrSet('data-column', headings[cells++ % headings.length])
+
+      if (textAfter(index).length > SHORT_CELL_LENGTH_MAX) {
+        token.attrJoin('class', 'phrase')
+      }
+    }
+  }
+}
+
 function configureMarkdown(markdown: MarkdownRenderer): void {
   const { rules } = markdown.renderer
   const { fence } = rules
-  rules.fence = (tokens, index, ...rest) => {
+  rules.fence = (tokens, index, options, env, renderer) => {
     const token = tokens[index]
+
+    // Highlighting is the slowest part of rendering, and the search index keeps only the text.
+    if (env.isForSearch) {
+      return `<pre>${markdown.utils.escapeHtml(token.content)}</pre>`
+    }
+
     if (token.info === 'mermaid') {
       return `<MermaidDiagram source="${encodeURIComponent(token.content)}" />`
     }
@@ -38,30 +79,10 @@ function configureMarkdown(markdown: MarkdownRenderer): void {
       token.info = 'txt'
     }
 
-    return fence?.(tokens, index, ...rest) ?? ''
+    return fence?.(tokens, index, options, env, renderer) ?? ''
   }
 
-  // The designs' tables have whole paragraphs in their cells, so the theme stacks those. For that,
-  // each cell needs the heading of its column.
-  markdown.core.ruler.push('column-names', ({ tokens, env }) => {
-    if (env.relativePath !== 'original-designs.md') {
-      return
-    }
-
-    let headings: string[] = []
-    let cells = 0
-
-    for (const [index, token] of tokens.entries()) {
-      if (token.type === 'table_open') {
-        headings = []
-        cells = 0
-      } else if (token.type === 'th_open') {
-        headings.push(tokens[index + 1].content)
-      } else if (token.type === 'td_open') {
-        token.attrSet('data-column', headings[cells++ % headings.length])
-      }
-    }
-  })
+  markdown.core.ruler.push('table-cells', ({ tokens }) => describeCells(tokens))
 
   // The pages are plain Markdown, so Vue must not evaluate double braces in them.
   for (const name of ['text', 'code_inline']) {
@@ -78,10 +99,10 @@ const search: DefaultTheme.LocalSearchOptions = {
   _render: (source, env, markdown) =>
     /^(?:decisions\/|project\/.+\/|examples\/(?!index))/.test(env.relativePath)
       ? ''
-      : markdown.render(source, env),
+      : markdown.render(source, { ...env, isForSearch: true }),
 }
 
-export default defineConfig({
+export default defineConfigWithTheme<ThemeConfig>({
   title: 'Waypost',
   description: 'Peer-to-peer networking for web apps, run from your own Cloudflare account.',
   lang: 'en',
@@ -100,19 +121,21 @@ export default defineConfig({
     theme: { light: 'github-light-default', dark: 'github-dark-default' },
     config: configureMarkdown,
   },
-  // The search index is one large chunk, which is loaded only when someone searches.
-  vite: { build: { chunkSizeWarningLimit: 2_000 } },
+  // A heading that a link leads to must stay clear of the header and the bar below it.
+  scrollOffset: 160,
+  vite: {
+    // The search index is one large chunk, which is loaded only when someone searches.
+    build: { chunkSizeWarningLimit: 2_000 },
+    resolve: { alias: [{ find: /^.*\/VPNav\.vue$/, replacement: NAVIGATION }] },
+  },
   themeConfig: {
-    logo: { src: '/icon.svg', alt: '' },
-    nav: [
-      {
-        text: 'Guide',
-        link: sidebar[0].items[0].link,
-        activeMatch: '^/(tutorial|concepts|guides)',
-      },
-      { text: 'Reference', link: '/reference/waypost', activeMatch: '^/reference/' },
-      { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
-      { text: 'Designs', link: '/original-designs' },
+    header,
+    tabs: [
+      { text: 'Guide', link: '/tutorial.html', paths: ['tutorial', 'concepts/', 'guides/'] },
+      { text: 'Reference', link: '/reference/waypost.html', paths: ['reference/'] },
+      { text: 'Example code', link: '/examples/', paths: ['examples/'] },
+      { text: 'Designs', link: '/original-designs.html', paths: ['original-designs'] },
+      ...(repositoryUrl ? [{ text: 'GitHub', link: repositoryUrl, paths: [] }] : []),
     ],
     sidebar: {
       '/': sidebar.map((section, index) => ({ ...section, collapsed: index >= OPEN_SECTIONS })),
@@ -120,7 +143,6 @@ export default defineConfig({
     },
     outline: [2, 3],
     search: { provider: 'local', options: search },
-    socialLinks: repositoryUrl ? [{ icon: 'github', link: repositoryUrl }] : undefined,
     footer: {
       message: `Apache-2.0 license · <a href="${base}contents.html">All pages</a> · <a href="${base}llms.txt">llms.txt</a>`,
     },

@@ -11,6 +11,7 @@
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { root } from '../paths.ts'
+import { type SectionLinks, siteHeader } from '../site-header.ts'
 import { append, CONTENTS, type Section, sectionsOf } from './contents.ts'
 import { anchorsOf, codeBlock, headingsOf, mapLinks, slugOf } from './markdown.ts'
 
@@ -18,6 +19,8 @@ export interface SiteOptions {
   readonly repository?: { readonly url: string; readonly commit: string } | undefined
   /** The path under which the site is hosted. */
   readonly base?: string | undefined
+  /** What the header links to. By default, the documentation is hosted alone. */
+  readonly sections?: SectionLinks
 }
 
 export interface Site {
@@ -149,7 +152,8 @@ function llmsIndex(sections: readonly Section[], base: string): string {
   return [`# Waypost\n\n> ${description}\n`, ...lists].join('\n')
 }
 
-export function assembleSite({ repository, base }: SiteOptions = {}): Site {
+export function assembleSite(options: SiteOptions = {}): Site {
+  const { repository } = options
   const own = find('docs/**/*.md').filter((path) => !path.startsWith('docs/decisions/'))
   const examples = [...new Set(find(`examples/*/${CODE}`).map((path) => path.split('/')[1] ?? ''))]
   const pages = collectPages(own, examples)
@@ -213,8 +217,12 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
     })),
   }))
 
-  files.set('site.json', JSON.stringify({ sidebar, repositoryUrl: repository?.url ?? '' }))
-  files.set('public/llms.txt', llmsIndex(sections, `${(base ?? '').replace(/\/$/, '')}/`))
+  const base = `${(options.base ?? '').replace(/\/$/, '')}/`
+  const header = siteHeader('Docs', options.sections ?? { Docs: base })
+  const repositoryUrl = repository?.url ?? ''
+
+  files.set('site.json', JSON.stringify({ base, header, sidebar, repositoryUrl }))
+  files.set('public/llms.txt', llmsIndex(sections, base))
   files.set('public/icon.svg', read('dashboard/icon.svg'))
 
   return { files, deadLinks, unlisted }

@@ -1,8 +1,9 @@
 // Answers the requests below /docs, /examples and /samples, which `npm start`'s Worker passes on.
 //
-// Building everything would delay the start, so each part is built on its first visit, behind a
-// progress page. It is built again when one of its pages is loaded after its sources have changed.
-// We serve the built files ourselves, because Miniflare finds only assets that exist at its start.
+// Preparing everything would delay the start, so each part is prepared on its first visit, behind a
+// progress page. An example is built again when it is loaded after its sources have changed. We
+// serve the built files ourselves, because Miniflare finds only assets that exist at its start.
+// The documentation comes from a server of its own, to which we pass the requests on.
 
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
@@ -16,17 +17,24 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { root } from '../paths.ts'
 import { type Example, GALLERY } from './examples.ts'
 import { Job, type JobCommand } from './job.ts'
-import { failurePage, galleryPage, progressPage } from './pages.ts'
+import { type Destination, failurePage, galleryPage, progressPage } from './pages.ts'
 import type { StartExtraEdge } from './samples/app.ts'
 
 /** The documentation, or one example. */
-interface Part {
+interface Part extends Destination {
   readonly path: string
-  readonly title: string
   readonly command: JobCommand
+  /** Whether it is an example with a server, to which we send the visitor. */
   readonly hasServer?: boolean
-  /** Patterns for the files that it is built from. */
-  readonly sources: readonly string[]
+  /** Patterns for the files that it is built from. A server watches its files itself. */
+  readonly sources?: readonly string[]
+}
+
+const DOCS: Part = {
+  path: '/docs/',
+  section: 'Docs',
+  title: 'the documentation',
+  command: { script: 'start/serve-docs.ts', args: [] },
 }
 
 interface Reply {
@@ -40,14 +48,11 @@ const BUILD_MARKER = '.built'
 
 const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.css': 'text/css; charset=utf-8',
-  '.gif': 'image/gif',
   '.html': 'text/html; charset=utf-8',
   '.js': 'text/javascript; charset=utf-8',
   '.json': 'application/json',
-  '.md': 'text/plain; charset=utf-8',
   '.png': 'image/png',
   '.svg': 'image/svg+xml',
-  '.txt': 'text/plain; charset=utf-8',
   '.wasm': 'application/wasm',
   '.webp': 'image/webp',
   '.woff2': 'font/woff2',
@@ -64,7 +69,7 @@ export async function startPageServer(
   async function reply(request: IncomingMessage): Promise<Reply> {
     const { method = 'GET', url = '/' } = request
     if (!url.startsWith('/samples')) {
-      return site.reply(method, url)
+      return site.reply(request)
     }
 
     samples ??= import('./samples/app.ts').then(({ samplesApp }) => samplesApp(startExtraEdge))
@@ -103,10 +108,17 @@ class Site {
 
   constructor(folder: string) {
     this.#folder = folder
-    this.#parts = [docsPart(folder), ...GALLERY.map((example) => examplePart(example, folder))]
+    this.#parts = [DOCS, ...GALLERY.map((example) => examplePart(example, folder))]
   }
 
-  reply(method: string, path: string): Reply {
+  async reply({ method, url = '/', headers }: IncomingMessage): Promise<Reply> {
+    const [path = url] = url.split('?')
+    const docs = this.#jobs.get(DOCS)?.state
+
+    if (method !== 'POST' && path.startsWith(DOCS.path) && docs?.kind === 'serving') {
+      return forward(docs.url + url, headers.accept)
+    }
+
     if (path === '/examples' || path === '/examples/') {
       return htmlReply(200, galleryPage())
     }
@@ -120,6 +132,11 @@ class Site {
     const isPage = ['', '.html', '.md', '.txt'].includes(extname(path))
     if (part === undefined || !isPage) {
       return this.#readFile(path)
+    }
+
+    // The relative URLs of an index page need the trailing slash.
+    if (`${path}/` === part.path) {
+      return redirect(part.path)
     }
 
     // The failure page has a button that posts to its own address.
@@ -144,27 +161,20 @@ class Site {
       case 'serving':
         return redirect(job.state.url)
       case 'failed':
-        return htmlReply(500, failurePage(part.title, job))
+        return htmlReply(500, failurePage(part, job))
       default:
-        return htmlReply(202, progressPage(part.title, job))
+        return htmlReply(202, progressPage(part, job))
     }
   }
 
-  /** Serves a built file. As at Cloudflare, a page's address may leave out `.html`. */
   #readFile(path: string): Reply {
     // Normalizing an absolute path removes every `..`, so the result stays inside our folder.
     const base = join(this.#folder, normalize(decodeURIComponent(path)))
-    const index = join(base, 'index.html')
     const isFile = (name: string) => existsSync(name) && statSync(name).isFile()
 
-    const file = [base, `${base}.html`, index].find(isFile)
+    const file = [base, join(base, 'index.html')].find(isFile)
     if (file === undefined) {
       return { status: 404, body: 'Not found' }
-    }
-
-    // The relative URLs of an index page need the trailing slash.
-    if (file === index && !path.endsWith('/')) {
-      return redirect(`${path}/`)
     }
 
     const type = CONTENT_TYPES[extname(file)] ?? 'application/octet-stream'
@@ -178,6 +188,14 @@ class Site {
     const job = new Job()
     const marker = join(folder, BUILD_MARKER)
     const version = sourceVersion(part)
+    const isAnotherStarting = [...this.#jobs].some(
+      ([other, { state }]) => other.hasServer && state.kind === 'working',
+    )
+
+    if (part.hasServer && isAnotherStarting) {
+      job.beginStep('Waiting for another example to start')
+    }
+
     this.#jobs.set(part, job)
 
     const prepare = async () => {
@@ -201,7 +219,7 @@ class Site {
 }
 
 /** Returns a hash that changes whenever a source file is added, saved or removed. */
-function sourceVersion({ sources }: Part): string {
+function sourceVersion({ sources = [] }: Part): string {
   const files = globSync([...sources], {
     cwd: root,
     exclude: (name) => name.endsWith('node_modules'),
@@ -211,26 +229,12 @@ function sourceVersion({ sources }: Part): string {
   return hash('sha256', dated.join('\n'))
 }
 
-function docsPart(folder: string): Part {
-  const path = '/docs/'
-
-  return {
-    path,
-    title: 'the documentation',
-    command: {
-      script: 'docs.ts',
-      args: ['build', '--outDir', join(folder, path)],
-      env: { DOCS_BASE: path },
-    },
-    sources: ['*.md', '{docs,examples}/**/*.*', 'docs/.vitepress/{*.ts,theme/*}'],
-  }
-}
-
 function examplePart({ name, hasServer = false }: Example, folder: string): Part {
   const path = `/examples/${name}/`
 
   return {
     path,
+    section: 'Examples',
     title: `the ${name} example`,
     hasServer,
     command: hasServer
@@ -243,6 +247,14 @@ function examplePart({ name, hasServer = false }: Example, folder: string): Part
       '{.,examples}/package.json',
     ],
   }
+}
+
+/** Vite decides by the `Accept` header whether a file is a page, a stylesheet or a module. */
+async function forward(url: string, accept = '*/*'): Promise<Reply> {
+  const response = await fetch(url, { headers: { Accept: accept } })
+  const headers = { 'Content-Type': response.headers.get('Content-Type') ?? 'text/plain' }
+
+  return { status: response.status, headers, body: await response.bytes() }
 }
 
 function htmlReply(status: number, body: string): Reply {

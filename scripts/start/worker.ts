@@ -15,12 +15,13 @@ const PAGES_PATH = /^\/(docs|examples|samples)(\/|$)/
 export function withPages(edge: Handler): Handler {
   return {
     async fetch(request, env, context) {
-      const { pathname } = new URL(request.url)
+      const { pathname, search } = new URL(request.url)
       if (!PAGES_PATH.test(pathname)) {
         return edge.fetch(request, env, context)
       }
 
-      return fetch(env.PAGE_SERVER + pathname, new Request(request, { redirect: 'manual' }))
+      const target = env.PAGE_SERVER + pathname + search
+      return fetch(target, new Request(request, { redirect: 'manual' }))
     },
   }
 }

@@ -8,7 +8,7 @@ export async function startEdgeWithDashboard(
   vars: EdgeVars = {},
   options: EdgeOptions = {},
 ): Promise<LocalEdge> {
-  const files = await dashboardFiles([cheapNodeIds])
+  const files = await dashboardFiles({ plugins: [cheapNodeIds] })
 
   return LocalEdge.start({
     entry: 'test/dashboard/worker.edge.ts',

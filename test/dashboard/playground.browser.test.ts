@@ -235,6 +235,25 @@ describe('the playground on a local edge', () => {
     expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
   })
 
+  it('covers no input on a phone, wherever the page is scrolled to', async () => {
+    await page.setViewportSize({ width: 390, height: 844 })
+
+    const covered = await page.locator('.user :is(textarea, input, button)').evaluateAll((inputs) =>
+      inputs.flatMap((input) =>
+        // These put the input at the top, in the middle and at the bottom of the screen.
+        (['start', 'center', 'end'] as const).flatMap((block) => {
+          input.scrollIntoView({ block })
+
+          const { x, y, width, height } = input.getBoundingClientRect()
+          const isOnTop = document.elementFromPoint(x + width / 2, y + height / 2) === input
+          return isOnTop ? [] : [`${input.ariaLabel} at the ${block}`]
+        }),
+      ),
+    )
+
+    expect(covered).toEqual([])
+  })
+
   it('goes on when the edge really dies', async () => {
     await edge.kill()
     await page.locator('#edge-pill').getByText('Edge unreachable').waitFor()

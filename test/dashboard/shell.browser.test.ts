@@ -41,6 +41,17 @@ it("opens on the network's status if the edge is closed", async () => {
   expect(tab.errors).toEqual([])
 })
 
+it('links only to the sections that a deployed edge has', async () => {
+  const { page } = await OperatorPage.open(browser, edge.url, '')
+  const sections = page.getByRole('navigation', { name: 'Sections' }).getByRole('link')
+  expect(await sections.allInnerTexts()).toEqual(['Dashboard', 'HTTP API'])
+
+  await sections.last().click()
+  await page.getByRole('heading', { name: 'HTTP API' }).waitFor()
+  await sections.first().click()
+  await page.locator('.graph-summary').waitFor()
+})
+
 it('says so if a page cannot be loaded, and shows it after a reload', async () => {
   const tab = await OperatorPage.open(browser, edge.url, '#admin')
   await tab.page.route('**/network.css', (route) => route.abort(), { times: 1 })

@@ -79,6 +79,7 @@ function listPage(): string {
 
   return page(
     'Samples',
+    'Samples',
     html`<p>
         Edit and run the first sample of each guide.
         <a href="/docs/samples.html">How this works, and which guides are missing</a>
@@ -100,6 +101,7 @@ function samplePage(name: string, programs: Record<string, string>, note = ''): 
   )
 
   return page(
+    'Samples',
     readGuide(name).title,
     html`<p class="actions">
         <button id="run" class="primary">Run</button>

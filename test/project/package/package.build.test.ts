@@ -290,7 +290,7 @@ export default {
       const [page] = await once(get(`${url}/edge/`, { headers }), 'response')
       const html = await text(page)
       expect(html, command).toContain('<title>Waypost</title>')
-      expect(html).not.toContain('data-checkout')
+      expect(html).not.toContain('/examples/')
       expect((await fetch(`${url}/edge/main.js`)).status).toBe(200)
 
       for (const [name, value] of Object.entries(DASHBOARD_HEADERS)) {

@@ -1,5 +1,7 @@
 // Follows the links from the first page of `npm start` to the HTTP API, the examples and the docs.
 
+import { appendFileSync } from 'node:fs'
+import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { expectAccessible } from '../../../examples/accessibility.ts'
@@ -64,13 +66,49 @@ it('runs an example on its own edge, and one with a server until it is stopped',
   await expect.poll(() => fetch(page.url()).catch(() => 'stopped')).toBe('stopped')
 })
 
-it('shows progress while it builds the documentation, and then opens it', SLOW, async () => {
-  const { page, url } = await openDashboard('docs/.vitepress')
-  await follow(page, 'Docs')
-  await page.getByRole('heading', { name: 'Preparing the documentation' }).waitFor()
-  await expectAccessible(page, 'progress')
-
-  await page.getByRole('link', { name: 'Guide', exact: true }).waitFor(SLOW)
+it('shows its steps while it prepares the docs, and then follows edits', SLOW, async () => {
+  const { page, url, folder } = await openDashboard('docs/.vitepress')
   await page.goto(`${url}/docs/examples/chat.html`)
-  await page.getByRole('heading', { name: 'main.ts' }).waitFor()
+  await page.getByRole('heading', { name: 'Preparing the documentation' }).waitFor()
+
+  const steps = page.getByRole('list', { name: 'Steps' })
+  await expect.poll(() => steps.innerText()).toMatch(/Collecting the pages\s+\d+ s\s+Indexing/)
+  await page.getByRole('heading', { name: 'main.ts' }).waitFor(SLOW)
+
+  appendFileSync(join(folder, 'examples/chat/main.ts'), '// An edit\n')
+  await page.getByText('// An edit').waitFor()
+
+  const secrets = await fetch(`${url}/docs/@fs${folder}/.dev.vars`)
+  expect(secrets.status).toBe(403)
+})
+
+it('has the same header and typeface in every section, and marks the open one', SLOW, async () => {
+  const { page } = await openDashboard('docs/.vitepress')
+  const laptop = page.viewportSize()!
+
+  async function measureHeader(size: typeof PHONE) {
+    await page.setViewportSize(size)
+
+    return page.locator('.site-header :is(img, a)').evaluateAll((parts) => ({
+      typeface: getComputedStyle(document.body).fontFamily,
+      parts: parts.map((part) => [part.textContent, part.getBoundingClientRect().toJSON()]),
+    }))
+  }
+
+  const expected = [await measureHeader(PHONE), await measureHeader(laptop)]
+  const contents = {
+    Examples: '.gallery',
+    Samples: 'main a',
+    Docs: '.hero',
+    'HTTP API': 'details',
+    Dashboard: '.playground',
+  }
+
+  for (const [name, content] of Object.entries(contents)) {
+    await follow(page, name)
+    await page.locator('.site-header [aria-current=true]', { hasText: name }).waitFor()
+    await page.locator(content).first().waitFor(SLOW)
+
+    expect([await measureHeader(PHONE), await measureHeader(laptop)], name).toEqual(expected)
+  }
 })

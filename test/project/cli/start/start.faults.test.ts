@@ -4,6 +4,8 @@ import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { EXAMPLES } from '../../../../cli/examples.ts'
+import { parseRoute } from '../../../../dashboard/router.ts'
+import { read } from '../../../../scripts/repository/repository-files.ts'
 import { startCopy } from './start-copy.ts'
 
 /** Replaces the file by renaming another one, as many editors do. */
@@ -41,17 +43,17 @@ it('serves the dashboard, survives a broken edit, applies the next one, keeps it
 it('builds an example on its first visit and after an edit, and can retry a failed build', async () => {
   const { folder, url, output } = await startCopy()
   await expect.poll(output).toContain(`${url}/examples/`)
-  const read = async (path: string) => (await fetch(url + path)).text()
-  const readChat = () => read('/examples/chat/')
+  const readPage = async (path: string) => (await fetch(url + path)).text()
+  const readChat = () => readPage('/examples/chat/')
 
-  const gallery = await read('/examples/')
+  const gallery = await readPage('/examples/')
   for (const name of EXAMPLES.filter((name) => name !== 'edge')) {
     expect(gallery).toContain(`href="/examples/${name}/"`)
   }
 
   expect((await fetch(`${url}/examples/unknown/`)).status).toBe(404)
 
-  expect(await readChat()).toContain('Preparing the chat example')
+  expect(await readChat()).toMatch(/Preparing the chat example.*You have waited \d+ s/s)
   await expect.poll(readChat).toContain('<title>Chat</title>')
 
   const [, src = ''] = /src="([^"]+\.js)"/.exec(await readChat()) ?? []
@@ -68,6 +70,29 @@ it('builds an example on its first visit and after an edit, and can retry a fail
   await fetch(`${url}/examples/chat/`, { method: 'POST' })
   await expect.poll(readChat).toContain('<title>Chat</title>')
 })
+
+it("serves each page that the README's table of the designs' systems links to", async () => {
+  const [section = ''] = /^## The designs' systems$.*?^## /ms.exec(read('README.md')) ?? []
+  const links = section.match(/http:\/\/localhost:8787[^)>\s]*/g) ?? []
+  expect(links.length).toBeGreaterThanOrEqual(5)
+
+  const { url, output } = await startCopy({ packageFolders: ['examples'] })
+  await expect.poll(output).toContain('Waypost is running')
+
+  for (const link of links) {
+    const { pathname, hash } = new URL(link)
+
+    // A progress page has the status 202.
+    const status = async () => (await fetch(url + pathname)).status
+    await expect.poll(status, { message: link, timeout: 120_000 }).not.toBe(202)
+    expect(await status(), link).toBe(200)
+
+    // The dashboard shows the playground for any fragment that it does not know.
+    if (pathname === '/' && hash !== '') {
+      expect(hash.split('/')[0], link).toBe(`#${parseRoute(hash).page}`)
+    }
+  }
+}, 240_000)
 
 it('names an invalid setting and exits', async () => {
   const { exitCode, output } = await startCopy({ devVars: 'ROOM_PEERS_MAX=many\n' })
