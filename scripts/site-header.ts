@@ -26,7 +26,8 @@ export const EDGE_SECTIONS: SectionLinks = { Dashboard: './', 'HTTP API': 'api.h
 export function siteHeader(current: SectionName, sections: SectionLinks): string {
   const icon = readFileSync(join(root, 'dashboard', 'icon.svg'), 'base64')
   const links = Object.entries(sections).map(
-    ([name, address]) => html`<a href="${address}" aria-current="${String(name === current)}">${name}</a>`,
+    ([name, address]) =>
+      html`<a href="${address}" aria-current="${String(name === current)}">${name}</a>`,
   )
 
   // Only the documentation's pages have a top-level heading of their own.

@@ -48,9 +48,7 @@ export function App() {
           ),
         )}
       </main>
-      <footer class="bottom">
-        {access && <p id="access">{ACCESS_NOTICES[access]}</p>}
-      </footer>
+      <footer class="bottom">{access && <p id="access">{ACCESS_NOTICES[access]}</p>}</footer>
     </div>
   )
 }

@@ -7,12 +7,13 @@ import { pathToFileURL } from 'node:url'
 import { freePort } from '../../test/support/servers/local-edge.ts'
 import { TOOLS, VITEPRESS, watchSources, writePages } from '../docs/source-folder.ts'
 import { installFolder } from '../install-folder.ts'
+import { withForwardSlashes } from '../paths.ts'
 import { LOCAL_SECTIONS } from '../site-header.ts'
 
 const SITE = { base: LOCAL_SECTIONS.Docs, sections: LOCAL_SECTIONS }
 
 /** VitePress calls for a new server when its configuration or the sidebar has changed. */
-async function serve(): Promise<void> {
+async function serve() {
   // The browser gets the pages through the edge, but listens for edits at this port.
   const options = { host: '127.0.0.1', port, strictPort: true, hmr: { clientPort: port } }
   const server = await createServer(join(TOOLS, '..'), options, async () => {
@@ -20,7 +21,7 @@ async function serve(): Promise<void> {
     await serve()
   })
 
-  await server.listen()
+  return server.listen()
 }
 
 process.on('disconnect', () => process.exit(1))
@@ -35,6 +36,11 @@ console.log('Indexing the pages for the search …')
 process.chdir(TOOLS)
 const { createServer } = await import(pathToFileURL(join(VITEPRESS, 'dist/node/index.js')).href)
 const port = await freePort()
-await serve()
+const server = await serve()
+
+// Otherwise the visitor would wait for this in front of an empty page.
+console.log("Compiling the site's scripts …")
+await server.warmupRequest(`/@fs/${withForwardSlashes(VITEPRESS)}/dist/client/app/index.js`)
+await server.waitForRequestsIdle()
 
 process.send?.(`http://127.0.0.1:${port}`)

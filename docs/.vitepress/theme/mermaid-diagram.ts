@@ -34,24 +34,36 @@ function loadMermaid(): Promise<Mermaid> {
   return loading
 }
 
+/** Mermaid cannot read the palette's notations, such as `light-dark()`, so we paint a pixel. */
+function themeColor(name: string): string {
+  const probe = document.body.appendChild(document.createElement('span'))
+  probe.style.color = `var(--vp-c-${name})`
+
+  const pixel = document.createElement('canvas').getContext('2d') as CanvasRenderingContext2D
+  pixel.fillStyle = getComputedStyle(probe).color
+  pixel.fillRect(0, 0, 1, 1)
+  probe.remove()
+
+  const [red, green, blue] = pixel.getImageData(0, 0, 1, 1).data
+  return `rgb(${red}, ${green}, ${blue})`
+}
+
 async function draw(source: string, darkMode: boolean): Promise<string> {
   const mermaid = await loadMermaid()
-  const style = getComputedStyle(document.documentElement)
-  const variable = (name: string) => style.getPropertyValue(`--vp-${name}`).trim()
   const themeVariables = {
     darkMode,
-    fontFamily: variable('font-family-base'),
-    background: variable('c-bg'),
-    primaryColor: variable('c-bg-soft'),
-    primaryBorderColor: variable('c-brand-1'),
-    primaryTextColor: variable('c-text-1'),
-    lineColor: variable('c-text-2'),
-    edgeLabelBackground: variable('c-bg'),
-    clusterBkg: variable('c-bg'),
-    clusterBorder: variable('c-border'),
-    noteBkgColor: variable('c-bg-soft'),
-    noteBorderColor: variable('c-border'),
-    noteTextColor: variable('c-text-1'),
+    fontFamily: getComputedStyle(document.body).fontFamily,
+    background: themeColor('bg'),
+    primaryColor: themeColor('bg-soft'),
+    primaryBorderColor: themeColor('brand-1'),
+    primaryTextColor: themeColor('text-1'),
+    lineColor: themeColor('text-2'),
+    edgeLabelBackground: themeColor('bg'),
+    clusterBkg: themeColor('bg'),
+    clusterBorder: themeColor('border'),
+    noteBkgColor: themeColor('bg-soft'),
+    noteBorderColor: themeColor('border'),
+    noteTextColor: themeColor('text-1'),
   }
 
   const options = {

@@ -56,6 +56,11 @@ it('links only to its own pages in the header, and has a search', async () => {
   await page.locator('.result').first().waitFor()
 })
 
+it('draws diagrams', async () => {
+  const page = await openOnPhone('concepts/how-it-works.html')
+  await expect.poll(() => page.locator('.diagram svg').count()).toBeGreaterThan(0)
+})
+
 it.each(['cost', 'benchmarks', 'operations', 'browsers'])(
   'fits the tables of %s.md on a phone, with several words on a line',
   async (name) => {
