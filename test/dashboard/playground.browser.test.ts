@@ -238,15 +238,15 @@ describe('the playground on a local edge', () => {
   it('covers no input on a phone, wherever the page is scrolled to', async () => {
     await page.setViewportSize({ width: 390, height: 844 })
 
-    const covered = await page.locator('.user :is(textarea, input, button)').evaluateAll((inputs) =>
+    const covered = await page.locator('.user :is(.editor, input, button)').evaluateAll((inputs) =>
       inputs.flatMap((input) =>
         // These put the input at the top, in the middle and at the bottom of the screen.
         (['start', 'center', 'end'] as const).flatMap((block) => {
           input.scrollIntoView({ block })
 
           const { x, y, width, height } = input.getBoundingClientRect()
-          const isOnTop = document.elementFromPoint(x + width / 2, y + height / 2) === input
-          return isOnTop ? [] : [`${input.ariaLabel} at the ${block}`]
+          const hit = document.elementFromPoint(x + width / 2, y + height / 2)
+          return input.contains(hit) ? [] : [`${input.ariaLabel ?? 'Notes'} at the ${block}`]
         }),
       ),
     )
