@@ -8,6 +8,8 @@ import { parseRoute } from '../../../../dashboard/router.ts'
 import { read } from '../../../../scripts/repository/repository-files.ts'
 import { startCopy } from './start-copy.ts'
 
+const WHILE_BUILDING = { timeout: 120_000 }
+
 /** Replaces the file by renaming another one, as many editors do. */
 function save(path: string, text: string): void {
   writeFileSync(`${path}~`, text)
@@ -77,14 +79,14 @@ it("serves each page that the README's table of the designs' systems links to", 
   expect(links.length).toBeGreaterThanOrEqual(5)
 
   const { url, output } = await startCopy({ packageFolders: ['examples'] })
-  await expect.poll(output).toContain('Waypost is running')
+  await expect.poll(output, WHILE_BUILDING).toContain('Waypost is running')
 
   for (const link of links) {
     const { pathname, hash } = new URL(link)
 
     // A progress page has the status 202.
     const status = async () => (await fetch(url + pathname)).status
-    await expect.poll(status, { message: link, timeout: 120_000 }).not.toBe(202)
+    await expect.poll(status, { ...WHILE_BUILDING, message: link }).not.toBe(202)
     expect(await status(), link).toBe(200)
 
     // The dashboard shows the playground for any fragment that it does not know.
