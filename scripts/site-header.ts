@@ -23,15 +23,13 @@ export type SectionLinks = Readonly<Partial<Record<SectionName, string>>>
 /** A deployed edge has only these, below whatever path it is mounted at. */
 export const EDGE_SECTIONS: SectionLinks = { Dashboard: './', 'HTTP API': 'api.html' }
 
-export function siteHeader(current: SectionName, sections: SectionLinks): string {
+/** The name is the top-level heading, unless `tag` leaves that to the page. */
+export function siteHeader(current: SectionName, sections: SectionLinks, tag: 'h1' | 'p' = 'h1'): string {
   const icon = readFileSync(join(root, 'dashboard', 'icon.svg'), 'base64')
   const links = Object.entries(sections).map(
     ([name, address]) =>
       html`<a href="${address}" aria-current="${String(name === current)}">${name}</a>`,
   )
-
-  // Only the documentation's pages have a top-level heading of their own.
-  const tag = current === 'Docs' ? 'p' : 'h1'
 
   return String(html`<header class="site-header">
     <${tag} class="site-name"><img src="data:image/svg+xml;base64,${icon}" alt="">Waypost</${tag}>

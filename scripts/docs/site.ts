@@ -218,7 +218,7 @@ export function assembleSite(options: SiteOptions = {}): Site {
   }))
 
   const base = `${(options.base ?? '').replace(/\/$/, '')}/`
-  const header = siteHeader('Docs', options.sections ?? { Docs: base })
+  const header = siteHeader('Docs', options.sections ?? { Docs: base }, 'p')
   const repositoryUrl = repository?.url ?? ''
 
   files.set('site.json', JSON.stringify({ base, header, sidebar, repositoryUrl }))

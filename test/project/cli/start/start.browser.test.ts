@@ -68,11 +68,20 @@ it('runs an example on its own edge, and one with a server until it is stopped',
 
 it('shows its steps while it prepares the docs, and then follows edits', SLOW, async () => {
   const { page, url, folder } = await openDashboard('docs/.vitepress')
+
+  // While the progress page cannot ask for news, it stays open and says so.
+  await page.route('**/chat.html', (route) =>
+    route.request().isNavigationRequest() ? route.continue() : route.abort(),
+  )
   await page.goto(`${url}/docs/examples/chat.html`)
   await page.getByRole('heading', { name: 'Preparing the documentation' }).waitFor()
+  await page.getByText('npm start does not answer').waitFor()
 
   const steps = page.getByRole('list', { name: 'Steps' })
-  await expect.poll(() => steps.innerText()).toMatch(/Collecting the pages\s+\d+ s\s+Indexing/)
+  expect(await steps.innerText()).toMatch(/Loading the tools\s+\d+ s/)
+  await expectAccessible(page, 'progress')
+
+  await page.unrouteAll()
   await page.getByRole('heading', { name: 'main.ts' }).waitFor(SLOW)
 
   appendFileSync(join(folder, 'examples/chat/main.ts'), '// An edit\n')
