@@ -24,7 +24,11 @@ export type SectionLinks = Readonly<Partial<Record<SectionName, string>>>
 export const EDGE_SECTIONS: SectionLinks = { Dashboard: './', 'HTTP API': 'api.html' }
 
 /** The name is the top-level heading, unless `tag` leaves that to the page. */
-export function siteHeader(current: SectionName, sections: SectionLinks, tag: 'h1' | 'p' = 'h1'): string {
+export function siteHeader(
+  current: SectionName,
+  sections: SectionLinks,
+  tag: 'h1' | 'p' = 'h1',
+): string {
   const icon = readFileSync(join(root, 'dashboard', 'icon.svg'), 'base64')
   const links = Object.entries(sections).map(
     ([name, address]) =>
