@@ -36,8 +36,8 @@ import { edgeWith } from './workers/mounted-edge.ts'
 import { withPages } from './scripts/start/worker.ts'
 export default withPages(edgeWith(features)())`
 
-/** The rooms that the agreement guide lists. The settings files can override them. */
-const GUIDE_VARS = { AGREEMENT_ROOMS: 'vote-*, board', AGREEMENT_PASSWORD_ROOMS: 'club-*' }
+/** The rooms of the agreement guide and the seats example. The settings files can override them. */
+const GUIDE_VARS = { AGREEMENT_ROOMS: 'vote-*, board, seats-*', AGREEMENT_PASSWORD_ROOMS: 'club-*' }
 
 function fail(problem: string): never {
   process.stderr.write(`${problem}\n`)

@@ -188,6 +188,19 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     return fox
   },
 
+  async seats(open) {
+    const page = await open('Curious Fox')
+    await shows(page, '4 of 16 seats')
+    await click(page, '3B free')
+    await shows(page, '11 of 16 seats')
+    await page.getByRole('switch', { name: 'Ada' }).click()
+    await page.getByRole('switch', { name: 'Ben' }).click()
+    await click(page, '3A free')
+    await page.locator('.vertex.pending').nth(1).waitFor()
+
+    return page
+  },
+
   async publish(open) {
     const author = await open('Curious Fox')
     await author

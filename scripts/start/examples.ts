@@ -24,6 +24,7 @@ export const GALLERY: readonly Example[] = [
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
   { name: 'training', summary: 'Peers train a neural network to read handwritten digits.' },
+  { name: 'seats', summary: 'Peers race for the same seats, and a DAG decides who gets each.' },
   { name: 'publish', summary: 'A public note in the DHT, which outlasts its author’s visit.' },
   { name: 'worker', summary: 'Your own server routes beside the edge.', hasServer: true },
   { name: 'partykit', summary: 'An auction that a PartyKit server decides.', hasServer: true },

@@ -35,9 +35,16 @@ export function parseAppendId(id: unknown): wire.AppendId {
   return parsed
 }
 
-export function toPublicVertex({ appendId, author, value, timeMs }: wire.Vertex): Vertex {
-  const id = formatAppendId(appendId)
-  return { id, author, value: decodeCbor(value)[0], time: new Date(timeMs) }
+/** The result shares nothing with our own vertex, so the application cannot damage that. */
+export function toPublicVertex(vertex: wire.Vertex): Vertex {
+  return {
+    id: formatAppendId(vertex.appendId),
+    vertexId: vertex.id,
+    parents: [...vertex.parents],
+    author: vertex.author,
+    value: decodeCbor(vertex.value)[0],
+    time: new Date(vertex.timeMs),
+  }
 }
 
 export function toFinalVertices(batch: Batch, decision: Decision): FinalVertex[] {
