@@ -29,6 +29,7 @@ export class Graph {
     $('#lanes').replaceChildren(...labels)
     $('.graph').style.setProperty('--lane', `${LANE_PX}px`)
     $('.graph').style.setProperty('--vertex-width', `${VERTEX_WIDTH_PX}px`)
+    new ResizeObserver(scrollToNewest).observe($('#canvas'))
   }
 
   get pending(): Vertex<Booking>[] {
@@ -66,10 +67,14 @@ export class Graph {
     this.#nodes.set(vertex.vertexId, node)
     $('#vertices').append(element)
     $('#edges').append(...parents.map((parent) => drawEdge(parent, node)))
-    $('#canvas').scrollLeft = $('#canvas').scrollWidth
+    scrollToNewest()
 
     return node
   }
+}
+
+function scrollToNewest(): void {
+  $('#canvas').scrollLeft = $('#canvas').scrollWidth
 }
 
 function centerOf({ column, lane }: Node) {
@@ -82,6 +87,9 @@ function drawEdge(parent: Node, child: Node): SVGPathElement {
   const middle = (left + right) / 2
 
   const path = document.createElementNS('http://www.w3.org/2000/svg', 'path')
-  path.setAttribute('d', `M${left} ${from.y}C${middle} ${from.y} ${middle} ${to.y} ${right} ${to.y}`)
+  path.setAttribute(
+    'd',
+    `M${left} ${from.y}C${middle} ${from.y} ${middle} ${to.y} ${right} ${to.y}`,
+  )
   return path
 }

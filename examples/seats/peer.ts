@@ -2,7 +2,7 @@
 // and it is one of the validators whose votes put all vertices into one final order.
 import { createClient, hasErrorCode, type Room } from 'waypost'
 import { type Agreement, openAgreement } from 'waypost/agreement'
-import { type Dag, type DagOptions, openDag } from 'waypost/dag'
+import { type AppendOptions, type Dag, type DagOptions, openDag } from 'waypost/dag'
 
 export const SEATS = [1, 2, 3, 4].flatMap((row) => [...'ABCD'].map((letter) => row + letter))
 
@@ -82,12 +82,21 @@ export class Peer {
   }
 
   /** Waits until the booking has won or lost, or until this peer is switched off. */
-  async book(booking: Booking): Promise<void> {
+  async book(booking: Booking, options: AppendOptions = {}): Promise<void> {
     const dag = this.session?.dag
+    if (dag === undefined) {
+      return
+    }
 
+    const appending = dag.append(booking, options)
     try {
-      await dag?.append(booking, { timeoutMs: Infinity })
+      await appending
     } catch (error) {
+      // Too few validators are on. With its id, we can repeat the append without booking twice.
+      if (hasErrorCode(error, 'timeout')) {
+        return this.book(booking, { id: appending.id })
+      }
+
       // `declined` means that another vertex came first. The page learns that from `final`.
       const isSwitchedOff = this.session?.dag !== dag
       if (!hasErrorCode(error, 'declined') && !isSwitchedOff) {

@@ -124,9 +124,10 @@ export class View {
     }
 
     const dag = peer.session?.dag
-    const states = { loading: 'Catching up…', online: 'On', offline: 'No edge', closed: 'Failed' }
+    const states = { loading: 'Joining', online: 'On', offline: 'No edge', closed: 'Failed' }
     const state = dag === undefined ? 'Off' : states[dag.state]
-    $('small', row).textContent = race === 0 ? 'Connecting…' : `${state} · ${booked.length} booked`
+    const summary = `${state} · sees ${booked.length} booked`
+    $('small', row).textContent = race === 0 ? 'Connecting…' : summary
 
     const control = row.querySelector('input')
     if (control !== null) {

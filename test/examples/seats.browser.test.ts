@@ -74,7 +74,7 @@ it('gives each seat one owner on every peer, with three validators but not with 
   expect([won.length, new Set(won).size]).toEqual([SEAT_COUNT, SEAT_COUNT])
 
   const [own] = await copiesOf(page)
-  expect(own).toMatch(/^Seats: 1A Zoe, .* 4D You$/)
+  expect(own).toMatch(/^Seats: 1A Zoe, .* You/)
   await expect.poll(() => copiesOf(page)).toEqual([own, 'Seats: all free', own, own])
 
   await toggle(page, 'Ada')

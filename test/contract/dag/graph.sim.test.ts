@@ -38,7 +38,7 @@ it('names the parents of pending and final vertices, in the same way for all mem
       dag.on('vertex', (vertex) => pending.push(vertex))
       dag.on('final', (vertex) => final.push(vertex))
 
-      const append = (value: string) => tab.run(() => void dag.append(value))
+      const append = (value: string) => tab.start(() => dag.append(value))
       return { pending, final, append }
     })
 
@@ -46,11 +46,12 @@ it('names the parents of pending and final vertices, in the same way for all mem
   await team.advance(5 * SECOND)
 
   // Neither author knows of the other's vertex when both append at once.
-  await ada.append('root')
+  ada.append('root')
   await team.advance(SECOND)
-  await Promise.all([ada.append('left'), bob.append('right')])
+  ada.append('left')
+  bob.append('right')
   await team.advance(SECOND)
-  await bob.append('merge')
+  bob.append('merge')
   await team.advance(SECOND)
 
   const diamond = { root: [], left: ['root'], right: ['root'], merge: ['left', 'right'] }
@@ -60,7 +61,7 @@ it('names the parents of pending and final vertices, in the same way for all mem
   expect([edgesOf(ada.final), edgesOf(bob.final)]).toEqual([diamond, diamond])
 
   // A pending vertex at one member can name one that became final at another.
-  await ada.append('next')
+  ada.append('next')
   await team.advance(SECOND)
   expect(edgesOf([...ada.final, ...bob.pending.slice(4)])).toEqual({ ...diamond, next: ['merge'] })
 })
