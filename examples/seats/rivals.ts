@@ -20,7 +20,7 @@ export async function playRivals(
 
   function book(rival: Peer | undefined, position: 0 | -1) {
     const seat = rival?.freeSeats(race).at(position)
-    if (rival === undefined || seat === undefined) {
+    if (rival === undefined || seat === undefined || isOver()) {
       return
     }
 

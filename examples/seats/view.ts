@@ -44,7 +44,7 @@ export class View {
 
     // A button that is disabled would lose the keyboard's focus.
     for (const seat of SEATS) {
-      const button = el('button', 'seat', seat, el('small', ''))
+      const button = el('button', 'seat', `${seat} `, el('small', ''))
       button.onclick = () => button.ariaDisabled === 'false' && book(seat)
       this.#seats.set(seat, button)
     }
@@ -142,7 +142,6 @@ export class View {
     const hasOurBid = bidders.some((id) => id === this.#you.waypost.id)
 
     $('small', button).textContent = state
-    button.ariaLabel = `${booking.seat} ${state}`
     button.ariaDisabled = `${booking.race === 0 || owner !== undefined || hasOurBid}`
     button.classList.toggle('pending', isWanted)
     button.classList.toggle('won', owner !== undefined)
