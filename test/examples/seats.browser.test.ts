@@ -59,8 +59,9 @@ it('gives each seat one owner on every peer, with three validators but not with 
   await expectAccessible(page, 'seats-waiting')
   expect(await page.locator('#results li').count()).toBe(0)
 
+  // A parent always comes first. Ben has seen neither vertex, and may get ahead of both.
   await toggle(page, 'Ben')
-  await shows(page, '#yours', 'You lost 1A: Zoe came first')
+  await shows(page, '#yours', /You lost 1A: (Zoe|Ben) came first/)
   await shows(page, '#quorum', 'Ada is off')
 
   // The visitor asks for all remaining seats, which ends the race sooner.
@@ -74,7 +75,7 @@ it('gives each seat one owner on every peer, with three validators but not with 
   expect([won.length, new Set(won).size]).toEqual([SEAT_COUNT, SEAT_COUNT])
 
   const [own] = await copiesOf(page)
-  expect(own).toMatch(/^Seats: 1A Zoe, .* You/)
+  expect(own).toMatch(/^Seats: 1A (Zoe|Ben), .* You/)
   await expect.poll(() => copiesOf(page)).toEqual([own, 'Seats: all free', own, own])
 
   await toggle(page, 'Ada')
