@@ -1,5 +1,5 @@
-// Four peers race for the same seats, and a DAG decides who gets each. All four run in this tab, and
-// the page shows what the visitor's own peer sees. The DAG itself is in peer.ts.
+// Four peers race for the same seats, and a DAG decides who gets each. All four run in this tab,
+// and the page shows what the visitor's own peer sees. The DAG itself is in peer.ts.
 import { hasErrorCode } from 'waypost'
 import { $, showError, showStatus } from '../shared/ui.ts'
 import { Graph } from './graph.ts'

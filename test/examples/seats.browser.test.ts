@@ -1,4 +1,4 @@
-// Runs the seats example, to which the README links. It has a file of its own, so that CI can run it.
+// Runs the seats example, which the README links. It has a file of its own, so that CI can run it.
 
 import type { Page } from 'playwright-core'
 import type { ViteDevServer } from 'vite'

@@ -107,13 +107,13 @@ export interface Vertex<Value = unknown> {
   /** The id of its append. The author chooses it, so another author could use the same one. */
   readonly id: string
   /**
-   * Its name in the graph, which is derived from its hash, and so is unique. An append that is signed
-   * again keeps its `id`, but gets a new `vertexId`.
+   * Its name in the graph, which is derived from its hash, and so is unique. An append that is
+   * signed again keeps its `id`, but gets a new `vertexId`.
    */
   readonly vertexId: string
   /**
-   * The `vertexId`s of up to eight earlier vertices that its author knew. These are the edges of the
-   * graph. A parent may be from before you opened the DAG, or may have expired.
+   * The `vertexId`s of up to eight earlier vertices that its author knew. These are the edges of
+   * the graph. A parent may be from before you opened the DAG, or may have expired.
    */
   readonly parents: readonly string[]
   readonly author: PeerId
