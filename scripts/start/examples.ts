@@ -24,6 +24,7 @@ export const GALLERY: readonly Example[] = [
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
   { name: 'training', summary: 'Peers train a neural network to read handwritten digits.' },
+  { name: 'seats', summary: 'Peers race for the same seats, and a DAG decides who gets each.' },
   {
     name: 'publish',
     summary: 'Ada publishes a note in the DHT, and Bob finds it, even after she has left.',
