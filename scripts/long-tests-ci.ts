@@ -7,10 +7,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { LANES } from '../test/ci-runs.ts'
 import { NOT_RUN_EXIT_CODE } from '../test/support/long-run.ts'
 import { Program } from '../test/support/platforms/programs.ts'
-import { root } from './paths.ts'
+import { compileCache, root } from './paths.ts'
 
-/** A run that takes longer is killed, and fails. The longest needs about half of this. */
-const RUN_MS_MAX = 480_000
+/**
+ * A run that takes longer is killed, and fails. This only ends one that hangs: beside the other
+ * lanes on a slow machine, the longest has needed more than eight minutes.
+ */
+const RUN_MS_MAX = 900_000
 
 interface Outcome {
   readonly run: string
@@ -21,8 +24,13 @@ interface Outcome {
 let startedRuns = 0
 
 async function execute(run: string): Promise<Outcome> {
-  // Each run names its own emulated network, which it cannot remove if it is killed.
-  const env = { ...process.env, NATLAB: `ci${process.pid}run${startedRuns++}` }
+  const env = {
+    ...process.env,
+    // Each run names its own emulated network, which it cannot remove if it is killed.
+    NATLAB: `ci${process.pid}run${startedRuns++}`,
+    // Otherwise each run would strip the types from hundreds of files again.
+    NODE_COMPILE_CACHE: compileCache,
+  }
   const removeNetwork = () => spawnSync(join(root, 'test/nat/emulator/natlab'), ['down'], { env })
 
   const startedAtMs = performance.now()
@@ -83,7 +91,12 @@ const chosen = names.map((name) => {
 process.setMaxListeners(process.getMaxListeners() + 2 * chosen.length)
 process.once('SIGINT', () => process.exit(130)).once('SIGTERM', () => process.exit(143))
 
-const outcomes = (await Promise.all(chosen.map(runLane))).flat()
+const sideBySide = chosen.filter((runs) => runs !== LANES.alone)
+const outcomes = (await Promise.all(sideBySide.map(runLane))).flat()
+if (chosen.includes(LANES.alone)) {
+  outcomes.push(...(await runLane(LANES.alone)))
+}
+
 const failed = outcomes.filter(({ verdict }) => verdict === 'FAILED').map(({ run }) => run)
 const obstacles = outcomes
   .filter(({ verdict }) => verdict === 'NOT RUN')

@@ -13,7 +13,7 @@ export const ONE_PROGRAM = ['faults', 'fuzz', 'mutation', 'proofs']
 
 export const LANES = {
   nats: expand(
-    'nat --{failover,pairs,priorities}',
+    'nat --{failover,pairs}',
 
     // These all write dist/node-agent.js.
     'node --{speed 1,home,prediction 1,pairs}',
@@ -72,4 +72,10 @@ export const LANES = {
     'topics --{few,most}-hostile 22',
     'year --months 3',
   ),
+
+  /**
+   * This lane starts when the others have ended. A peer that other processes keep from the CPU
+   * acknowledges in bursts, which misleads the sender's pacing.
+   */
+  alone: ['nat --priorities'],
 }

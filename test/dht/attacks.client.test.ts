@@ -24,7 +24,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge?.stop())
 
 const realFetch = globalThis.fetch

@@ -44,7 +44,7 @@ beforeAll(async () => {
   author = await page.evaluate('waypost.id')
   cid = await page.evaluate('dht.put(Uint8Array.of(1, 2, 3))')
   await page.evaluate(`dht.publish('latest', '${cid}')`)
-}, 90_000)
+})
 afterEach(() => browser?.closePages())
 afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop(), withClient?.close(), withoutClient?.close()])

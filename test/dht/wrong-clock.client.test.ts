@@ -11,7 +11,7 @@ const realNow = Date.now
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge?.stop())
 afterEach(() => void vi.restoreAllMocks())
 

@@ -1,6 +1,6 @@
 // Saturates an uplink of 2 Mbit/s over each kind of carrier. Fails if a critical message does not
-// overtake the load, or if the load changes its path or is sent twice. It judges by counts instead
-// of times, so that it can share the machine.
+// overtake the load, or if the load changes its path or is sent twice. It needs the machine to
+// itself.
 
 import { startAgent } from '../features/node/agent.ts'
 import { edge, type Lab, natlab, within } from './lab.ts'

@@ -17,7 +17,7 @@ let directory = ''
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge?.stop())
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'waypost-mail-'))

@@ -14,7 +14,7 @@ let directory = ''
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge?.stop())
 beforeEach(async () => {
   await edge.kill()

@@ -17,7 +17,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 /** Starts a process that mails numbers to one peer. */
@@ -65,7 +65,7 @@ it('sends and receives mail in a second process, before and after the first one 
   const numbers = bob.messages().map((message) => (message as { n: number }).n)
   expect(numbers).toEqual([...numbers.keys()])
   expect(count('failed')).toBe(0)
-}, 60_000)
+})
 
 it('replaces a suspended process, which sends through its successor when it wakes', async () => {
   const dan = await openMailPeer(edge.url, { identity: 'dan', directory })
@@ -87,4 +87,4 @@ it('replaces a suspended process, which sends through its successor when it wake
   expect(numbers).toEqual([...numbers.keys()])
   expect(reportOf(dan.waypost).drops).toEqual({})
   expect(successor.status()?.state).toBe('open')
-}, 60_000)
+})

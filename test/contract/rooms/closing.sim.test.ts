@@ -33,6 +33,17 @@ async function startRoom() {
 /** For a call that fails because its client closes. */
 function ignore(): void {}
 
+it('waits for a first message, and for the exchange of keys that it needs', async () => {
+  const { team, ada, bob } = await startRoom()
+  const received: unknown[] = []
+  await bob.tab.run(() => bob.room.channel('chat').on('message', (text) => received.push(text)))
+
+  await ada.tab.run(() => Promise.all([ada.room.channel('chat').send('bye'), ada.room.close()]))
+  await team.advance(SECOND)
+
+  expect(received).toEqual(['bye'])
+})
+
 it('does not wait for a peer that has left to acknowledge a message', async () => {
   const { ada, bob, closeAda } = await startRoom()
   const to = bob.room.self.id

@@ -10,7 +10,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 it.each([

@@ -2,6 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { root } from '../../../scripts/paths.ts'
 import { newRoom } from '../../support/clients/clients.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
@@ -12,7 +13,7 @@ const proxies: FlakyProxy[] = []
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(async () => {
   await Promise.all(proxies.map((proxy) => proxy.close()))
   await edge.stop()
@@ -105,7 +106,7 @@ describe('a process that uses the client', () => {
       await waypost.room(room).ready
       say('joined')
       await new Promise((resolve) => process.stdin.resume().on('end', resolve))
-      const late = new Promise((resolve) => setTimeout(resolve, 100, 'closed late'))
+      const late = new Promise((resolve) => setTimeout(resolve, ${CLOSE_TIMEOUT_MS / 2}, 'closed late'))
       say(await Promise.race([waypost.close().then(() => 'closed at once'), late]))`,
       proxy.url,
     )

@@ -18,7 +18,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const pair = async () => {
@@ -63,7 +63,7 @@ describe('the host', () => {
     expect(ada.host).toEqual({ ...bob.host, isSelf: false })
 
     proxy.recover()
-    await expect.poll(() => ada.state, { timeout: 15_000 }).toBe('online')
+    await expect.poll(() => ada.state).toBe('online')
     expect(ada.host).toEqual({ ...bob.host, isSelf: false })
   })
 })

@@ -20,7 +20,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const trio = async () => {

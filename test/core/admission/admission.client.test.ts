@@ -30,7 +30,7 @@ describe('a pass', () => {
   let edge: LocalEdge
   beforeAll(async () => {
     edge = await LocalEdge.start({ vars: { NETWORK_VIEW: 'open' } })
-  }, 90_000)
+  })
   afterAll(() => edge?.stop())
 
   it('arrives with the first join, without an HTTP request, and is valid for all rooms', async () => {
@@ -68,7 +68,7 @@ describe('proof of work for a pass', () => {
   let edge: LocalEdge
   beforeAll(async () => {
     edge = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 19 } })
-  }, 90_000)
+  })
   afterAll(() => edge?.stop())
 
   it('is interrupted, and `ready` rejects, if the call is aborted or times out or the client closes', async () => {
@@ -97,7 +97,7 @@ describe('proof of work for a pass', () => {
     await waypost.close()
     expect(await joining).toBe('closed')
     await expect.poll(() => workedMs(400)).toBeLessThan(50)
-  }, 90_000)
+  })
 })
 
 describe('rotation of PASS_SECRET', () => {
@@ -105,7 +105,7 @@ describe('rotation of PASS_SECRET', () => {
   const vars = { NETWORK_VIEW: 'open' }
   beforeAll(async () => {
     edge = await LocalEdge.start({ vars: { ...vars, PASS_SECRET: first } })
-  }, 90_000)
+  })
   afterAll(() => edge?.stop())
 
   it('lets clients rejoin, and costs at most one new pass per room if the previous secret is removed', async () => {
@@ -130,5 +130,5 @@ describe('rotation of PASS_SECRET', () => {
     await areBack()
     expect(await passesGiven(edge)).toBeLessThanOrEqual(3)
     expect((await alice.channel('chat').send('still here', { to: bob.id })).via).toBe('relay')
-  }, 120_000)
+  })
 })

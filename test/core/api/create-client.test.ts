@@ -100,7 +100,7 @@ describe('in a page', () => {
     const repair = failImportsOf('client/runtime/debug-log.ts')
     await using waypost = createClient({ edge, debug: { log: () => {} } })
 
-    await expect.poll(() => waypost.state, { timeout: 5_000 }).toBe('offline')
+    await expect.poll(() => waypost.state).toBe('offline')
     expect(waypost.error?.message).toContain('a part of the client did not load')
     expect(logged).toEqual([expect.stringMatching(/^Waypost keeps trying: a part of the client/)])
 

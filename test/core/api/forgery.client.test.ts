@@ -15,7 +15,7 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 it("the edge cannot pass off one member's broadcasts or presence as another's", async () => {

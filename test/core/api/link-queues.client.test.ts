@@ -14,7 +14,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const STRANGER = peerIdText(new Uint8Array(32).fill(9))
@@ -68,7 +68,7 @@ describe('a message', () => {
     finish()
     await Promise.all(sending)
     expect(heard).toBe(60)
-  }, 30_000)
+  })
 })
 
 describe('the signal of a request’s listener', () => {

@@ -23,7 +23,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterEach(() => {
   for (const { socket } of attackers.splice(0)) {
     socket.close()
@@ -88,7 +88,7 @@ async function attack(room: string, credentials: Uint8Array) {
   return member
 }
 
-describe('room passwords', { timeout: 90_000 }, () => {
+describe('room passwords', () => {
   it('lead to separate rooms, whoever comes first', async () => {
     const name = newRoom()
     const join = async (options: { password?: string }, who: string) =>

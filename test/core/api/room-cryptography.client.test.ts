@@ -14,7 +14,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 it('sends its card with the join, and repeats it if no member answers', async () => {

@@ -125,7 +125,7 @@ describe('a client of a real edge', () => {
   let real: LocalEdge
   beforeAll(async () => {
     real = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 8 } })
-  }, 60_000)
+  })
   afterAll(() => real?.stop())
 
   it('shares one proof of work and one pass between simultaneous requests', async () => {

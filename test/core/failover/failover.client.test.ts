@@ -21,7 +21,7 @@ let directory = ''
 
 beforeAll(async () => {
   ;[first, second] = [await LocalEdge.start(), await LocalEdge.start({ vars: OTHER_SECRET })]
-}, 90_000)
+})
 afterAll(async () => {
   await first?.stop()
   await second?.stop()

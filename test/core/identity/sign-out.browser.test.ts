@@ -7,7 +7,7 @@ import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
 let browser: TestBrowser
 beforeAll(async () => {
   browser = await TestBrowser.launch({ asPublished: true })
-}, 90_000)
+})
 afterAll(() => browser?.close())
 
 const connectIn = (page: Page) =>

@@ -30,12 +30,12 @@ it("counts a carrier as the endpoint's when its key arrives there, but not its c
 
   const impostor: Carrier = { via: 'relay', send() {} }
   bob.secure.receive(impostor, await adaKeys.cardFrame('both'))
-  await vi.waitFor(() => expect(bob.secure.keys.canSeal).toBe(true))
+  await expect.poll(() => bob.secure.keys.canSeal).toBe(true)
 
   const toAda: Carrier = { via: 'relay', send: (frame) => ada.secure.receive(toBob, frame) }
   const toBob: Carrier = { via: 'relay', send: (frame) => bob.secure.receive(toAda, frame) }
   ada.secure.requestKeys(toBob)
-  await vi.waitFor(() => expect(bob.secure.keys.canOpen).toBe(true))
+  await expect.poll(() => bob.secure.keys.canOpen).toBe(true)
 
   expect(bob.onCarrierUsed.mock.calls).toEqual([[toAda]])
 })

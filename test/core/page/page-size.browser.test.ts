@@ -33,7 +33,7 @@ beforeAll(async () => {
     LocalEdge.start(),
     ChatPage.build(),
   ])
-}, 90_000)
+})
 afterEach(() => browser?.closePages())
 afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop(), chat?.close()])

@@ -49,4 +49,4 @@ it('pages that join at the same moment have only valid candidates', async () => 
   const components = await Promise.all(recordings.map((recording) => recording.jsonValue()))
   expect(components.flat()).toContain('rtp')
   expect(components.flat().filter((component) => component !== 'rtp')).toEqual([])
-}, 120_000)
+})

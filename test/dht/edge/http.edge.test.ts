@@ -12,6 +12,7 @@ import { compareDistance, rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { readSignedRecord } from '../../../protocol/dht/records/signed-record.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import {
   cidOf,
   cidText,
@@ -45,6 +46,7 @@ interface ProvidersBody {
 
 describe('DHT value over HTTP', () => {
   it('can be read by its CID without a pass, and cached until it expires', async () => {
+    freezeClock()
     const [peer, bytes] = [await newPeer(), randomBytes(1_000)]
     const put = await putValue(peer, bytes, '?ttl=600')
     expect(put.status).toBe(201)

@@ -103,7 +103,7 @@ async function reader(
 }
 
 describe('shards that split under load', () => {
-  it('lose no records and fail no reads', { timeout: 120_000 }, async () => {
+  it('lose no records and fail no reads', async () => {
     const network = 'splitting'
     const acknowledged = new Map<string, number>()
     const writers = Array.from({ length: 6 }, () => new EdgeCaller(network))

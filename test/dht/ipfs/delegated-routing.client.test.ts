@@ -37,7 +37,7 @@ let router: DelegatedRoutingV1HttpApiClient
 beforeAll(async () => {
   edge = await LocalEdge.start()
   router = delegatedRoutingV1HttpApiClient({ url: edge.url })({ logger: defaultLogger() } as never)
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const randomKey = () => crypto.getRandomValues(new Uint8Array(32))

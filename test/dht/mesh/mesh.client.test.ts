@@ -17,7 +17,7 @@ const { fetch: real } = globalThis
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 // These clients have no direct links, so the edge must keep relaying. While `away` is true, only

@@ -146,7 +146,7 @@ describe('peer exchange with hostile peers', () => {
       expect(discovered.at(-1), what).toEqual(['https://told.example/'])
       close()
     }
-  }, 60_000)
+  })
 
   it("accepts edges that a linked peer recommends, but not edges listed in a third party's announcement", async () => {
     const stranger = await newPeer()
@@ -297,7 +297,7 @@ describe('recommended edges', () => {
     edges.recordOutcome(first, 'refused')
     expect(asked).toBe(2)
     edges.close()
-  }, 30_000)
+  })
 
   it('are requested once for each socket that breaks', async () => {
     const edges = await awayEdges(1)
@@ -324,7 +324,7 @@ describe('recommended edges', () => {
     recommendEdges(edges, [`${working.url}/`])
     await expect.poll(() => edges.current.url.href, { timeout: 10_000 }).toBe(`${working.url}/`)
     edges.close()
-  }, 90_000)
+  })
 
   it.each([
     ['relayOnly', [], { directDisabledReason: 'relay-only' }],

@@ -21,7 +21,7 @@ let directory = ''
 
 beforeAll(async () => {
   ;[first, second] = [await LocalEdge.start(), await LocalEdge.start({ vars: OTHER_SECRET })]
-}, 90_000)
+})
 afterAll(async () => {
   await first?.stop()
   await second?.stop()
@@ -142,5 +142,5 @@ describe('peers()', () => {
     expect(known).toEqual(expect.arrayContaining([bob.id, carol.id]))
     await expect(dave.dht.peers({ limit: 0 })).rejects.toThrow(RangeError)
     await expect(dave.dht.peers({ most: 1 } as never)).rejects.toThrow(TypeError)
-  }, 120_000)
+  })
 })

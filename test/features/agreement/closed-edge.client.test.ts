@@ -4,13 +4,13 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type Agreement, openAgreement } from '../../../client/features/agreement/index.ts'
 import { Roster } from '../../../protocol/rooms/client/roster.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { newUser, openUser } from '../../support/clients/users.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { ...CLOSED, AGREEMENT_ROOMS: '*' } })
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET, AGREEMENT_ROOMS: '*' } })
 })
 afterAll(() => edge.stop())
 

@@ -155,7 +155,7 @@ describe('an attachment', () => {
 
     const reader = (await attachments.stream(ada, attachment)).getReader()
     await reader.read()
-    await vi.waitFor(() => expect(unanswered.length).toBeGreaterThan(1))
+    await expect.poll(() => unanswered.length).toBeGreaterThan(1)
     await reader.cancel()
 
     expect(unanswered.length).toBeLessThanOrEqual(WINDOW_CHUNKS_MAX)
@@ -260,7 +260,7 @@ describe('an attachment', () => {
 
     let code = 'pending'
     void codeOf(attachments.download(ada, attachment)).then((result) => (code = result))
-    await vi.waitFor(() => expect(fetch).toHaveBeenCalled())
+    await expect.poll(() => fetch).toHaveBeenCalled()
     await vi.advanceTimersByTimeAsync(2 * DEFAULT_TIMEOUT_MS)
     vi.useRealTimers()
 

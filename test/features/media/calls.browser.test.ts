@@ -29,7 +29,7 @@ let browser: TestBrowser
 
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
-}, 90_000)
+})
 afterEach(() => browser?.closePages())
 afterAll(async () => {
   await browser?.close()

@@ -45,10 +45,7 @@ describe('GET /metrics', () => {
     await reportRoom(network, summaryOf({ room: 'annex', members: [3] }))
     const owner = peerOf('gauged')
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
-    await vi.waitFor(
-      async () => expect((await service.status(network)).health.dht.records).toBe(1),
-      20_000,
-    )
+    await expect.poll(async () => (await service.status(network)).health.dht.records).toBe(1)
 
     // Other objects report to the same class at any time, so we count only this method. The clock
     // stands still, so that the shared answer does not expire on a slow machine.

@@ -56,28 +56,27 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
 
   const agent = (type: Type, end: string) => agents.get(`${type}-${end}`) as Agent
 
-  // The measured times must not include process startup.
-  await Promise.all(
-    [...agents.values()].map((each) =>
-      enterNode(each, crypto.randomUUID()).then(() => each('close')),
-    ),
-  )
-
   const detected = new Map<Type, string | undefined>()
+  const meetNode: Matrix['meet'] = async (first, second, room, waitMs) => {
+    const [there, joiner] = [agent(first, 'a'), agent(second, 'b')]
+    const id = await enterNode(there, room)
+    const outcome = await timed(joiner, waitMs, () =>
+      enterNode(joiner, room).then(() => joiner('say', id, room)),
+    )
+    detected.set(first, (await there('nat')).type)
+    await Promise.all([there('close'), joiner('close')])
+
+    return outcome
+  }
+
+  // A process needs several times as much CPU time for its first link. Twelve of them together can
+  // outlast TCP's head start, so that WebRTC wins. These first meetings are therefore not judged.
+  await Promise.all(TYPES.map((type) => meetNode(type, type, `warm-up ${type}`, WATCHED_MS)))
+
   const faults = await play(print, {
     title: 'Node joins Node',
     expected: betweenNodes,
-    async meet(first, second, room, waitMs) {
-      const [there, joiner] = [agent(first, 'a'), agent(second, 'b')]
-      const id = await enterNode(there, room)
-      const outcome = await timed(joiner, waitMs, () =>
-        enterNode(joiner, room).then(() => joiner('say', id, room)),
-      )
-      detected.set(first, (await there('nat')).type)
-      await Promise.all([there('close'), joiner('close')])
-
-      return outcome
-    },
+    meet: meetNode,
   })
 
   for (const [type, nat] of detected) {

@@ -80,7 +80,7 @@ it('shows the type of NAT and its step in the status, even if the edge names its
   linked.resolve()
   await expect.poll(() => alice.status().nat).toBe(unlessIpv6('symmetric'))
   expect(nodeStatus(alice).portStep).toBe(2)
-}, 90_000)
+})
 
 it('checks at most 16 ports of an address that a peer claims, however the peer spells it', () => {
   const checked: string[] = []

@@ -27,7 +27,7 @@ beforeAll(async () => {
     TestBrowser.launch(),
     reactPageScript('test/features/react/app.ts'),
   ])
-}, 90_000)
+})
 afterEach(async () => {
   await browser?.closePages()
   expect(warnings.splice(0)).toEqual([])

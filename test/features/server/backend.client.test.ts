@@ -288,7 +288,7 @@ it('the alarm sends what was in the outbox when the edge was killed', async () =
   await edge.up()
   const inbox = inboxOf(await openUser(edge.url, bob))
   await expect.poll(() => inbox, { timeout: 40_000 }).toEqual([fromServer('stuck')])
-}, 60_000)
+})
 
 it('a backup restores the backend, which goes on where it was', async () => {
   const [room, bob] = [newRoom(), newUser('bob')]

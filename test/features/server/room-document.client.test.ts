@@ -267,7 +267,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   const writerKey = await keyOf(bob, room)
 
   access = { readOnly: [room] }
-  await expect.poll(() => document.role, { timeout: 15_000 }).toBe('read')
+  await expect.poll(() => document.role).toBe('read')
   await document.sync()
   expect(await answerTo(writerKey, room)).toBe('denied')
 
@@ -275,7 +275,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   await openDocument(ada.room(room)).ready
   const adasKey = await keyOf(ada, room)
   access = { rooms: [] }
-  await expect.poll(() => document.error?.code, { timeout: 15_000 }).toBe('not-allowed')
+  await expect.poll(() => document.error?.code).toBe('not-allowed')
   // It closes with its room, which may learn of the refusal before the document's own socket.
   await expect.poll(() => document.role).toBeUndefined()
   await expect.poll(() => answerTo(adasKey, room)).toBe('denied')

@@ -13,7 +13,7 @@ let edge: LocalEdge
 beforeAll(async () => {
   const entry = 'test/features/server/room-successor.edge.ts'
   edge = await LocalEdge.start({ entry, vars: { TOKEN_SECRET } })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const visitor = () => openClient(edge.url, withAccess({}))

@@ -163,7 +163,7 @@ it('stops giving messages to a neighbour that the relay no longer admits', async
   eve.relay.close()
   await expect.poll(canEveRead, { timeout: 12_000 }).toBe(false)
   expect(eve.neighbours.endpoints).toHaveLength(1)
-}, 30_000)
+})
 
 it("does not let a device borrow the permit of its user's other device", async () => {
   const adasDevice = (number: number) => ({
@@ -192,4 +192,4 @@ it("does not let a device borrow the permit of its user's other device", async (
   const patiently = { timeout: 10_000, interval: 250 }
   await expect.poll(() => tryToRead(owner.getPermits()), patiently).toBe('refused')
   await expect.poll(() => tryToRead(thief.getPermits()), patiently).toBe('read')
-}, 30_000)
+})

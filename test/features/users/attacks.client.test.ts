@@ -31,7 +31,7 @@ let edge: LocalEdge
 beforeAll(async () => {
   // Leases have their default length here, so that no test passes merely because one has ended.
   edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 afterEach(() => void vi.restoreAllMocks())
 

@@ -20,7 +20,7 @@ let script: string
 
 beforeAll(async () => {
   ;[browser, script] = await Promise.all([TestBrowser.launch(), pageScript('app', APP)])
-}, 90_000)
+})
 afterEach(() => browser?.closePages())
 afterAll(() => browser?.close())
 

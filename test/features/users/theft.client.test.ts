@@ -23,7 +23,7 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 afterEach(() => void vi.restoreAllMocks())
 

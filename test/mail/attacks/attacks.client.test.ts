@@ -1,7 +1,7 @@
 // Tests the client against malicious mailboxes and peers. Messages must arrive unchanged and at
 // most once, and the client must limit its retries and its memory use.
 
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { MailState } from '../../../client/mail/keys/state.ts'
@@ -266,9 +266,11 @@ describe('a client with a malicious mailbox', () => {
     // The backoff starts at half a second and doubles. With jitter, the attempts come after 0.25,
     // 0.75 and 1.75 s on average.
     expect(edge.homes).toBeLessThan(10)
-    const beganMs = performance.now()
+
+    // Closing must not wait for a timeout, so it has to finish although no new timer fires.
+    vi.useFakeTimers({ toFake: ['setTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
     await waypost.close()
-    expect(performance.now() - beganMs).toBeLessThan(1_000)
   })
 })
 

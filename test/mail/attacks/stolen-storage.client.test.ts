@@ -20,7 +20,7 @@ const directory = mkdtempSync(join(tmpdir(), 'waypost-stolen-'))
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(async () => {
   vi.restoreAllMocks()
   await edge?.stop()

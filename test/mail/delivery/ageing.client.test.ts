@@ -14,7 +14,7 @@ let edge: Awaited<ReturnType<typeof startCloudEdge>>
 beforeAll(async () => {
   edge = await startCloudEdge()
   vi.useFakeTimers({ toFake: ['Date'], shouldAdvanceTime: true })
-}, 90_000)
+})
 
 afterAll(async () => {
   vi.useRealTimers()
@@ -63,4 +63,4 @@ it('delivers mail from old and new contacts to a user who was offline for eleven
 
   const returned = await open('bob')
   await expect.poll(returned.messages).toEqual(['from ada', 'from eve'])
-}, 60_000)
+})

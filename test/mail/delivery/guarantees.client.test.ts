@@ -26,7 +26,7 @@ describe('mail and links', () => {
   let realEdge: LocalEdge
   beforeAll(async () => {
     realEdge = await LocalEdge.start()
-  }, 90_000)
+  })
   afterAll(() => realEdge?.stop())
 
   async function open(identity = anIdentity()): Promise<MailPeer> {

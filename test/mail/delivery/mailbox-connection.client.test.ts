@@ -23,7 +23,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const owners: Owner[] = []
@@ -122,5 +122,5 @@ describe('mailbox client with a real edge', () => {
     expect(another.events).toEqual(['ready 1 0'])
     await expect.poll(() => ownerSocket.events.at(-1)).toBe('ended superseded')
     expect(another.events).toEqual(['ready 1 0'])
-  }, 60_000)
+  })
 })

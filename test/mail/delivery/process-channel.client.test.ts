@@ -44,7 +44,7 @@ it('reads its queue again after a failure, although nothing more is committed', 
   await expect.poll(() => leader.failures).not.toEqual([])
 
   // Purging the write-ahead log looks like a commit, so the failure has to outlast that.
-  await expect.poll(() => statSync(`${directory}/ada.sqlite-wal`).size, { timeout: 10_000 }).toBe(0)
+  await expect.poll(() => statSync(`${directory}/ada.sqlite-wal`).size).toBe(0)
   await sleep(200)
 
   commit.mockRestore()

@@ -110,7 +110,7 @@ it('a replaced device gets its subscription back when it returns', async () => {
   }
 
   await expect.poll(() => pushes('cy')).toHaveLength(1)
-}, 60_000)
+})
 
 it('enablePush() refuses an unlisted push service, the mailbox of another peer, and a client without an identity', async () => {
   const [mallory, bob] = [await person('mallory'), await person('bob')]

@@ -23,7 +23,7 @@ let backup: string | undefined
 
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars: { TEST_MAILBOX_MESSAGES_MAX: `${ENVELOPES_MAX}` } })
-}, 90_000)
+})
 afterAll(async () => {
   await edge?.stop()
   rmSync(root, { recursive: true, force: true })

@@ -23,7 +23,7 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars: CLOSED })
-}, 90_000)
+})
 afterAll(() => edge?.stop())
 afterEach(() => void vi.restoreAllMocks())
 

@@ -10,8 +10,6 @@ import { allows, asOwner, put } from './http.edge.ts'
 import { letEnd, mailboxObject, metricsObject, onDisk } from './mailbox-objects.edge.ts'
 import { MailSocket } from './socket.edge.ts'
 
-const WAIT = { timeout: 10_000 }
-
 /**
  * Makes the mailbox look abandoned. A test cannot move an object's clock, so this changes the
  * stored time.
@@ -35,7 +33,7 @@ const entries = ({ id }: MailOwner) =>
 async function opened(): Promise<MailOwner> {
   const owner = await newOwner()
   await allows(owner)
-  await expect.poll(() => entries(owner), WAIT).toBe(1)
+  await expect.poll(() => entries(owner)).toBe(1)
 
   return owner
 }
@@ -49,7 +47,7 @@ it('an abandoned mailbox is deleted with its metrics, and its owner can open it 
   await allows(owner)
   await put(owner, await contactPut(owner))
   expect((await asOwner(owner, '/messages')).body.messages).toHaveLength(1)
-  await expect.poll(() => entries(owner), WAIT).toBe(1)
+  await expect.poll(() => entries(owner)).toBe(1)
 })
 
 it('an abandoned mailbox is not deleted until its last envelope has expired', async () => {

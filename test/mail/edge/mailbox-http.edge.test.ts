@@ -360,6 +360,7 @@ describe('prekeys over HTTP', () => {
   })
 
   it('are not used up by a client that requests them repeatedly', async () => {
+    freezeClock()
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 64))
     const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () =>

@@ -22,7 +22,7 @@ beforeAll(async () => {
   // Leases last ten minutes. The allowances are small, so that a thief uses one up quickly.
   const vars = { TOKEN_SECRET, ALLOWANCE_SCALE: '0.1', FEATURES: '*' }
   edge = await startCloudEdge({ vars, cloud: { latencyMs: 0 } })
-}, 90_000)
+})
 afterAll(() => edge.close())
 
 /** Opens a user's laptop, and a phone whose thief has one token and ignores the removal. */

@@ -22,7 +22,7 @@ beforeAll(async () => {
   edge = await LocalEdge.start({
     vars: { ICE_SERVERS: JSON.stringify([{ urls: servers.map(({ url }) => url) }]) },
   })
-}, 90_000)
+})
 afterAll(async () => {
   await edge?.stop()
   await Promise.all(servers.map((server) => server.stop()))

@@ -36,7 +36,7 @@ beforeAll(async () => {
   edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
   apps.tutorial = await loadApp('tutorial', tutorialCode)
   apps.workspace = await loadApp('workspace', read('examples/workspace/worker.ts'))
-}, 90_000)
+})
 
 afterAll(async () => {
   await edge.stop()

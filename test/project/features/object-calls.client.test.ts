@@ -36,7 +36,7 @@ it('keeps the sequential calls of a first login and a first document few, even i
   const { chain, calls } = await lastRequest(edge, '/first/document')
   expect(chain.length, chain.join(' > ')).toBeLessThanOrEqual(12)
   expect(calls.filter((call) => call === 'BackendMember.run')).toHaveLength(1)
-}, 60_000)
+})
 
 it('keeps calls shallow in a tree of relays, through messages, hibernation and revocations', async () => {
   await using edge = await startCloudEdge({
@@ -75,4 +75,4 @@ it('keeps calls shallow in a tree of relays, through messages, hibernation and r
   // We measure four or five. It varies with the event during which a relay first uses a stub.
   const deepest = await edge.deepestCall()
   expect(deepest.length, deepest.join(' > ')).toBeLessThanOrEqual(10)
-}, 120_000)
+})

@@ -1,9 +1,8 @@
 // This has a file of its own, because listing the long runs imports most of the simulations.
 
 import { execFileSync } from 'node:child_process'
-import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { dist, root } from '../../../scripts/paths.ts'
+import { compileCache, root } from '../../../scripts/paths.ts'
 import { read } from '../../../scripts/repository/repository-files.ts'
 import { LANES, ONE_PROGRAM } from '../../ci-runs.ts'
 
@@ -11,7 +10,7 @@ const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
   cwd: root,
   encoding: 'utf8',
   // The test processes have compiled most of those modules already.
-  env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache') },
+  env: { ...process.env, NODE_COMPILE_CACHE: compileCache },
 })
 
 it('gives every long run a size in test/ci-runs.ts', () => {

@@ -2,14 +2,11 @@
 // Vitest ends its processes with a signal.
 
 import { enableCompileCache, flushCompileCache } from 'node:module'
-import { join } from 'node:path'
 import { afterAll } from 'vitest'
-import { dist } from '../../../scripts/paths.ts'
+import { compileCache } from '../../../scripts/paths.ts'
 
-const folder = join(dist, 'compile-cache')
-
-enableCompileCache(folder)
+enableCompileCache(compileCache)
 // The programs that tests start use the cache too, if they inherit this variable.
-process.env.NODE_COMPILE_CACHE ??= folder
+process.env.NODE_COMPILE_CACHE ??= compileCache
 
 afterAll(() => flushCompileCache())

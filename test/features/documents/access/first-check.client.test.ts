@@ -15,7 +15,7 @@ let edge: LocalEdge
 beforeAll(async () => {
   const entry = 'test/features/documents/access/first-check.edge.ts'
   edge = await LocalEdge.start({ entry, vars: { TOKEN_SECRET } })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const answerChecks = (answer: TokenStatus | 'held') => fetch(`${edge.url}/checks?answer=${answer}`)

@@ -239,7 +239,7 @@ it('an edit that a full link has refused is sent again once the link has room', 
   const send = vi.spyOn(getFeatureHost(ada, 'documents').peers, 'send')
   send.mockRejectedValue(new WaypostError('queue-full', 'too many messages are waiting'))
   body(adas).insert(3, ' two')
-  await vi.waitUntil(() => send.mock.calls.length > 0)
+  await expect.poll(() => send.mock.calls.length).toBeGreaterThan(0)
   send.mockRestore()
 
   body(adas).insert(7, ' three')

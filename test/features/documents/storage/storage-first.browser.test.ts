@@ -68,7 +68,7 @@ beforeAll(async () => {
     LocalEdge.start({ vars: { TOKEN_SECRET } }),
     ChatPage.build(APP),
   ])
-}, 90_000)
+})
 afterEach(() => chromium?.closePages())
 afterAll(() => Promise.all([chromium?.close(), edge?.stop(), app?.close()]))
 

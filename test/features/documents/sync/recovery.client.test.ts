@@ -7,7 +7,7 @@ import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { getClient } from '../../../../client/runtime/client.ts'
 import { DOCUMENT_RETRY_MS } from '../../../../protocol/features/documents/limits.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { CLOSED, TokenEndpoint, withAccess } from '../../../support/clients/tokens.ts'
+import { TOKEN_SECRET, TokenEndpoint, withAccess } from '../../../support/clients/tokens.ts'
 import { failImportsOf } from '../../../support/failing-import.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { synced } from '../helpers.ts'
@@ -15,7 +15,7 @@ import { synced } from '../helpers.ts'
 let edge: LocalEdge
 
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: CLOSED })
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
 })
 afterAll(() => edge.stop())
 

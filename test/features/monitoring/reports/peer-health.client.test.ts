@@ -118,7 +118,7 @@ it('shows a status at once, and a backlog while it lasts, long before the first 
 
   await Promise.all(outcomes)
   await shows({ status: 'unhealthy', queueDepth: { low: 0 } })
-}, 90_000)
+})
 
 it('traces a topic message and a task from one end to the other', async () => {
   const network = 'traces'
@@ -138,7 +138,7 @@ it('traces a topic message and a task from one end to the other', async () => {
   await compute.map([3], 'echo', { copies: 1 })
   const task = await traceOf('run task')
   expect(task.parent).toMatchObject({ name: 'send task', traceId: task.child.traceId })
-}, 90_000)
+})
 
 it('shows the time to a decision, and who took part', async () => {
   const network = 'consensus'
@@ -155,7 +155,7 @@ it('shows the time to a decision, and who took part', async () => {
     expect(consensus.meanDecisionMs).toBeGreaterThan(0)
     expect((await peerOf(bob.id, network)).traffic).toMatchObject({ ballots: 2, votes: 2 })
   })
-}, 90_000)
+})
 
 it('shows a link between two groups', async () => {
   // A topic needs 129 subscribers for a second group, so this test assigns the groups itself.
@@ -187,7 +187,7 @@ it('shows a link between two groups', async () => {
     expect(links).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: expect.any(Number) }])
     expect((await peerOf(visitor.id, network)).links).toMatchObject([{ peer: resident.id }])
   })
-}, 90_000)
+})
 
 it('shows the links of a topic mesh in the health, the topology and each peer', async () => {
   const network = 'mesh'
@@ -212,7 +212,7 @@ it('shows the links of a topic mesh in the health, the topology and each peer', 
       expect((await peerOf(id, network)).links).toMatchObject([measured, measured])
     }
   })
-}, 90_000)
+})
 
 it('counts a peer’s traffic, measures its link, and traces its message to the receiver', async () => {
   const network = 'traffic'
@@ -247,7 +247,7 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
   for (const secret of [ada.id, bob.id, 'photos', 'lobby']) {
     expect(JSON.stringify(trace())).not.toContain(secret)
   }
-}, 90_000)
+})
 
 it('counts a peer that lost its connection as disconnected, but not one that left', async () => {
   const network = 'lost'
@@ -287,4 +287,4 @@ it('counts a peer that lost its connection as disconnected, but not one that lef
     })
     expect((await peerOf(lost.id, network)).status).toBe('disconnected')
   })
-}, 90_000)
+})

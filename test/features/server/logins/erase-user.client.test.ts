@@ -24,7 +24,7 @@ beforeAll(async () => {
     vars: { TOKEN_SECRET },
     entry: 'test/features/server/logins/erase-user.edge.ts',
   })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const backend = () => createBackend(SECRETS, { edge: edge.url })

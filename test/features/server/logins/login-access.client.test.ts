@@ -17,7 +17,7 @@ let edge: LocalEdge
 beforeAll(async () => {
   const vars = { TOKEN_SECRET, REPORT_EVERY_MS: 1_000, NETWORK_VIEW: 'open' }
   edge = await LocalEdge.start({ vars })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 /** The client has no mail, so its only sockets are those of its rooms and documents. */

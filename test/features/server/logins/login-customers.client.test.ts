@@ -52,7 +52,7 @@ beforeAll(async () => {
   const process = { env: { ...SECRETS, EDGE_URL: edge.url } }
   const exported = '{ customerOf, handle, announce, move }'
   app = await runSample(SAMPLES.customersServer, { createBackend, process }, exported)
-}, 90_000)
+})
 afterAll(() => edge.close())
 
 /** Runs a sample with these values in place of its imports, and resolves to `result`. */

@@ -27,7 +27,7 @@ const vars = {
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const loggedIn = (userId: string) => new Browser(edge.url).logIn(userId)
@@ -129,7 +129,7 @@ it('removes members without any allowance or reserve', async () => {
   }
 
   expect(plan.doc.getText().length).toBe(12)
-}, 60_000)
+})
 
 it('replaces the identity from a new device after a thief has emptied every reserve', async () => {
   const phone = await (await loggedIn('ada')).connect()
@@ -164,4 +164,4 @@ it('replaces the identity from a new device after a thief has emptied every rese
   await moved.sync()
   expect([ada.id, moved.doc.getText().toString()]).toEqual([id, 'private'])
   expect(await codeOf(stolen.connect())).toBe('signed-out')
-}, 90_000)
+})

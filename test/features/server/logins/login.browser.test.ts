@@ -20,7 +20,7 @@ beforeAll(async () => {
     TestBrowser.launch(),
     reactPageScript('test/features/server/logins/login-page.ts'),
   ])
-}, 90_000)
+})
 afterEach(() => chromium?.closePages())
 afterAll(() => chromium?.close().then(() => edge.stop()))
 

@@ -25,7 +25,7 @@ import { Browser, SECRETS } from './login-app.ts'
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
-}, 90_000)
+})
 afterAll(() => edge.stop())
 
 const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)

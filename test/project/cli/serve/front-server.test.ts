@@ -18,6 +18,9 @@ const ANSWERS: Readonly<Record<string, string>> = {
   '/garbage': 'garbage\r\n\r\n',
 }
 
+/** Longer than a test waits, so that no test passes merely because this time has run out. */
+const LONG_LINGER_MS = 600_000
+
 const head = (line: string, ...headers: string[]) =>
   [`${line} HTTP/1.1`, 'Host: x', ...headers, '', ''].join('\r\n')
 
@@ -42,7 +45,8 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
 
   await once(workerd.listen(0, '127.0.0.1'), 'listening')
 
-  const front = new FrontServer((workerd.address() as AddressInfo).port, proxies, limits)
+  const workerdPort = (workerd.address() as AddressInfo).port
+  const front = new FrontServer(workerdPort, proxies, { lingerMs: LONG_LINGER_MS, ...limits })
   const port = await front.listen('127.0.0.1:0')
   onTestFinished(() => {
     front.close()
@@ -79,8 +83,7 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
   return { port, upstream, requests, send, exchange, hold }
 }
 
-const until = (isDone: () => boolean) =>
-  expect.poll(isDone, { interval: 5, timeout: 3_000 }).toBe(true)
+const until = (isDone: () => boolean) => expect.poll(isDone, { interval: 5 }).toBe(true)
 
 it.each([
   'Trailer: x',
