@@ -2,7 +2,8 @@
 // other runs are tiny, because they are only here so that they cannot go stale.
 //
 // An entry holds arguments of `npm run test:long`, to which CI adds `--seed 1 --brief`. A test
-// checks that every run has one. The lanes run side by side, and their entries one after another.
+// checks that every run has one. All lanes but the last run side by side, and the entries of a lane
+// one after another.
 
 import { expandBraces } from './suites.ts'
 
@@ -74,8 +75,8 @@ export const LANES = {
   ),
 
   /**
-   * This lane starts when the others have ended. A peer that other processes keep from the CPU
-   * acknowledges in bursts, which misleads the sender's pacing.
+   * This lane starts when the others have ended. A sender paces itself by the times that it
+   * measures, and the other lanes distort them.
    */
   alone: ['nat --priorities'],
 }

@@ -29,6 +29,7 @@ import {
   refusedFor,
   upgrade,
 } from '../../../support/edge/socket.ts'
+import { service } from '../../monitoring/network.edge.ts'
 
 const ORIGIN = 'https://edge.example'
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
@@ -156,12 +157,18 @@ it('a full network admits only peers that already have a pass, and issues new pa
         return member
       }
 
+      // Polling for a pass would move the clock, until the silent members time out.
+      const hasCounted = (count: number) =>
+        expect.poll(() => service.countRoomMembers('capped')).toBe(count)
+
       const members = await Promise.all(['a', 'a', 'b', 'c'].map(join))
-      await expect
-        .poll(async () => [await newPass('capped'), await alerts()].join())
-        .toMatch(/^given.*`capped` has 4 of 5/)
+      await hasCounted(4)
+      expect(await newPass('capped')).toBe('given')
+      await expect.poll(alerts).toContain('`capped` has 4 of 5')
+
       members.push(await join('c'))
-      await expect.poll(() => newPass('capped')).toBe('edge-busy')
+      await hasCounted(5)
+      expect(await newPass('capped')).toBe('edge-busy')
       expect(await newPass('other')).toBe('given')
 
       const visitor = createJoinFrame(await derivePeerId(hash, key.publicKey))
@@ -180,7 +187,8 @@ it('a full network admits only peers that already have a pass, and issues new pa
         member.close()
       }
 
-      await expect.poll(() => newPass('capped')).toBe('given')
+      await hasCounted(0)
+      expect(await newPass('capped')).toBe('given')
     },
     { CONNECTIONS_MAX: 5 },
   ))
