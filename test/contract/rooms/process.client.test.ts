@@ -2,7 +2,6 @@
 
 import { spawn } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { root } from '../../../scripts/paths.ts'
 import { newRoom } from '../../support/clients/clients.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
@@ -21,6 +20,9 @@ afterAll(async () => {
 
 /** Shorter than the client's timeouts, so that a timer that outlives its client is noticed. */
 const EXIT_WITHIN_MS = 9_000
+
+/** Half of the time for which `close()` may wait for a peer or the edge. */
+const AT_ONCE_MS = 500
 
 interface Run {
   readonly lines: string[]
@@ -106,7 +108,7 @@ describe('a process that uses the client', () => {
       await waypost.room(room).ready
       say('joined')
       await new Promise((resolve) => process.stdin.resume().on('end', resolve))
-      const late = new Promise((resolve) => setTimeout(resolve, ${CLOSE_TIMEOUT_MS / 2}, 'closed late'))
+      const late = new Promise((resolve) => setTimeout(resolve, ${AT_ONCE_MS}, 'closed late'))
       say(await Promise.race([waypost.close().then(() => 'closed at once'), late]))`,
       proxy.url,
     )
