@@ -2,7 +2,8 @@
 // other runs are tiny, because they are only here so that they cannot go stale.
 //
 // An entry holds arguments of `npm run test:long`, to which CI adds `--seed 1 --brief`. A test
-// checks that every run has one. The lanes run side by side, and their entries one after another.
+// checks that every run has one. All lanes but the last run side by side, and the entries of a lane
+// one after another.
 
 import { expandBraces } from './suites.ts'
 
@@ -13,7 +14,7 @@ export const ONE_PROGRAM = ['faults', 'fuzz', 'mutation', 'proofs']
 
 export const LANES = {
   nats: expand(
-    'nat --{failover,pairs,priorities}',
+    'nat --{failover,pairs}',
 
     // These all write dist/node-agent.js.
     'node --{speed 1,home,prediction 1,pairs}',
@@ -72,4 +73,10 @@ export const LANES = {
     'topics --{few,most}-hostile 22',
     'year --months 3',
   ),
+
+  /**
+   * This lane starts when the others have ended. A sender paces itself by the times that it
+   * measures, and the other lanes distort them.
+   */
+  alone: ['nat --priorities'],
 }

@@ -12,7 +12,7 @@ const proxies: FlakyProxy[] = []
 
 beforeAll(async () => {
   edge = await LocalEdge.start()
-}, 90_000)
+})
 afterAll(async () => {
   await Promise.all(proxies.map((proxy) => proxy.close()))
   await edge.stop()
@@ -20,6 +20,9 @@ afterAll(async () => {
 
 /** Shorter than the client's timeouts, so that a timer that outlives its client is noticed. */
 const EXIT_WITHIN_MS = 9_000
+
+/** Half of the time for which `close()` may wait for a peer or the edge. */
+const AT_ONCE_MS = 500
 
 interface Run {
   readonly lines: string[]
@@ -105,7 +108,7 @@ describe('a process that uses the client', () => {
       await waypost.room(room).ready
       say('joined')
       await new Promise((resolve) => process.stdin.resume().on('end', resolve))
-      const late = new Promise((resolve) => setTimeout(resolve, 100, 'closed late'))
+      const late = new Promise((resolve) => setTimeout(resolve, ${AT_ONCE_MS}, 'closed late'))
       say(await Promise.race([waypost.close().then(() => 'closed at once'), late]))`,
       proxy.url,
     )
