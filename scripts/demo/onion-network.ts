@@ -1,12 +1,12 @@
-// The smallest network in which onion routes work, for `npm run onion-peers` and the demo. Its
-// peers are ordinary clients, with the default tick and all of the usual minimums.
+// The smallest network in which onion routes work, for the onion sample and the demo. Its peers are
+// ordinary clients, with the default tick and all of the usual minimums.
 //
 // The edge publishes a list of hops every 30 seconds. A running client switches to a new list 40
 // seconds later, whereas a new client starts with the newest one. So we open the users only once
 // the hops are listed, and return once those users are listed too.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { openPrivateRoutes, type PrivateRoutes } from '../../client/experimental/private/index.ts'
+import { openPrivateRoutes } from '../../client/experimental/private/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { responseError } from '../../protocol/core/edge/error-response.ts'
 import { type HopList, LAYERS, takeCensus } from '../../protocol/experimental/private/directory.ts'
@@ -18,8 +18,8 @@ import {
 
 /** Two users are spares, so that a slow one does not make everyone wait for another list. */
 const USERS = USERS_MIN + 2
-const POLL_MS = 500
-/** How long we wait for anything. Hops of an earlier run can hold their slots for 90 seconds. */
+export const POLL_MS = 500
+/** How long we wait for anything. */
 export const PATIENT = { timeoutMs: 300_000 }
 /**
  * The hops start this many ticks before the next list. They then get onto that list, and report
@@ -27,17 +27,20 @@ export const PATIENT = { timeoutMs: 300_000 }
  */
 const HOP_LEAD_TICKS = { min: 1, max: 2.5 }
 
-interface OnionNetworkOptions {
+interface Place {
   readonly edge: string
   readonly network: string
+}
+
+interface OnionNetworkOptions extends Place {
   /** Connects a client, which the caller must close. Only hops have a name. */
   connect(name?: string): Promise<ReadyWaypost>
-  onProgress(statement: string): void
+  onListed(what: 'hops' | 'users'): void
 }
 
 /** Resolves once a client that opens its routes finds enough hops and users. */
 export async function startOnionNetwork(options: OnionNetworkOptions): Promise<void> {
-  const { connect, onProgress } = options
+  const { connect, onListed } = options
   const { tickMs } = await fetchList(options)
 
   const roles = LAYERS.flatMap((layer) =>
@@ -67,34 +70,18 @@ export async function startOnionNetwork(options: OnionNetworkOptions): Promise<v
     'the hops are listed',
     (list) => findOurHops(list).length === hops.length,
   )
-  onProgress(`the edge lists ${hops.length} hops`)
+  onListed('hops')
 
   await Promise.all(users.map((user) => openPrivateRoutes(user, { hop: false, ...PATIENT }).ready))
-  const list = await untilList(
+  await untilList(
     options,
     'the hops have enough users',
     (list) => takeCensus(findOurHops(list)).isEnough,
   )
-  onProgress(`${takeCensus(findOurHops(list)).users} users send a cell every ${tickMs / 1_000} s`)
+  onListed('users')
 }
 
-/** Opens a user's routes, and waits until they can carry messages. */
-export async function openReadyRoutes(waypost: ReadyWaypost): Promise<PrivateRoutes> {
-  const routes = await openPrivateRoutes(waypost, { hop: false, ...PATIENT }).ready
-  const deadline = AbortSignal.timeout(PATIENT.timeoutMs)
-
-  while (!routes.status().isReady) {
-    if (deadline.aborted) {
-      throw routes.error ?? new Error('the hops are listed, but offer no working route')
-    }
-
-    await sleep(POLL_MS)
-  }
-
-  return routes
-}
-
-async function fetchList({ edge, network }: OnionNetworkOptions): Promise<HopList> {
+export async function fetchList({ edge, network }: Place): Promise<HopList> {
   // With the current time as `since`, the list comes without the hops' keys.
   const response = await fetch(`${edge}/v1/private/hops?network=${network}&since=${Date.now()}`)
   if (!response.ok) {

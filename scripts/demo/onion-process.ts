@@ -3,12 +3,12 @@
 // onion.ts starts this process, and tour.ts checks its report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { openPrivateRoutes, type PrivateRoutes } from '../../client/experimental/private/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient } from '../../client/node.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { tryDecodeAddress } from '../../protocol/experimental/private/address.ts'
-import type { OnionReport, Station } from './onion.ts'
-import { openReadyRoutes, PATIENT, startOnionNetwork } from './onion-network.ts'
-import { traceMessage, type View, Wiretap } from './onion-wiretap.ts'
+import type { OnionReport } from './onion.ts'
+import { PATIENT, POLL_MS, startOnionNetwork } from './onion-network.ts'
+import { summarize, traceMessage, Wiretap } from './onion-wiretap.ts'
 
 const TEXT = 'Meet at nine.'
 /**
@@ -39,32 +39,27 @@ async function connect(name?: string) {
   return waypost
 }
 
-/** Searches all that a peer could read for the text, and for any trace of the other named peers. */
-function summarize({ tap, arrival, readable }: View): Station {
-  const mentions = (id: string | undefined) =>
-    id !== undefined && readable.includes(Buffer.from(parsePeerId(id)))
+/** Opens a user's routes, and waits until they can carry messages. */
+async function openReadyRoutes(waypost: ReadyWaypost): Promise<PrivateRoutes> {
+  const routes = await openPrivateRoutes(waypost, { hop: false, ...PATIENT }).ready
+  const deadline = AbortSignal.timeout(PATIENT.timeoutMs)
 
-  // A delivery hop knows which of its users owns a mailbox.
-  const isKnown = ({ id }: Wiretap) => mentions(id) || mentions(mailboxes.get(id))
+  while (!routes.status().isReady) {
+    if (deadline.aborted) {
+      throw routes.error ?? new Error('the hops are listed, but offer no working route')
+    }
 
-  return {
-    name: tap.name,
-    knows: taps.filter((other) => other !== tap && isKnown(other)).map(({ name }) => name),
-    canRead: readable.includes(TEXT),
-    cellBytes: arrival.frame.length,
+    await sleep(POLL_MS)
   }
+
+  return routes
 }
 
 const [ada, bob] = await Promise.all([connect('Ada'), connect('Bob')])
-await startOnionNetwork({ edge, network, connect, onProgress })
+await startOnionNetwork({ edge, network, connect, onListed: onProgress })
 
 const [adaRoutes, bobRoutes] = await Promise.all([openReadyRoutes(ada), openReadyRoutes(bob)])
 const addresses = await Promise.all([adaRoutes.address(PATIENT), bobRoutes.address(PATIENT)])
-const mailboxes = new Map(
-  addresses
-    .map((address) => tryDecodeAddress(Buffer.from(address, 'base64url')))
-    .map((address) => [address?.id, address?.mailbox]),
-)
 
 for (const tap of taps) {
   tap.arrivals = []
@@ -88,7 +83,8 @@ do {
     .catch((error: Error) => console.log(`  Ada's message was not confirmed: ${error.message}`))
 } while (!(await Promise.race([arrived, sleep(REPEAT_MS)])))
 
-report.stations = (await traceMessage(taps, TEXT, ada.id))?.map(summarize) ?? []
+const views = (await traceMessage(taps, TEXT, ada.id)) ?? []
+report.stations = views.map((view) => summarize(view, TEXT, report.peers, addresses))
 onProgress()
 
 for (const tap of taps) {

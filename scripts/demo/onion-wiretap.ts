@@ -1,13 +1,14 @@
 // Finds out what the hops of an onion route can learn. A wiretap does what a curious operator could
 // do on their own computer: it keeps the peer's keys and incoming cells, and decrypts all that it
-// can. The demo can follow a message only because it runs every hop. Ordinary clients record
-// nothing of this, and none of it reaches the edge.
+// can. The demo and the onion sample can follow a message only because they run every hop. Ordinary
+// clients record nothing of this, and none of it reaches the edge.
 
 import { getFeatureHost } from '../../client/host/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import type { KemKeyPair, Suite } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { tryDecodeAddress } from '../../protocol/experimental/private/address.ts'
 import { openBox } from '../../protocol/experimental/private/crypto/boxes.ts'
 import { openPrivateEnvelope } from '../../protocol/experimental/private/crypto/envelope.ts'
 import { LAYERS } from '../../protocol/experimental/private/directory.ts'
@@ -24,13 +25,24 @@ interface Arrival {
 }
 
 /** What one peer can make of a cell. */
-export interface View {
+interface View {
   readonly tap: Wiretap
   readonly arrival: Arrival
   /** The id of the link's other end, the frame, and everything that the peer's keys decrypt. */
   readonly readable: Buffer
   /** The innermost part that the peer can reach, which a hop passes on. */
   readonly rest: Uint8Array
+  /** The encoded message, if the cell has one and the peer can open its envelope. */
+  readonly message: Buffer | undefined
+}
+
+/** A peer that the message has reached, and what it could learn from it. */
+export interface Station {
+  readonly name: string
+  /** The other peers that it can connect with the message. */
+  readonly knows: readonly string[]
+  readonly canRead: boolean
+  readonly cellBytes: number
 }
 
 export class Wiretap {
@@ -91,7 +103,8 @@ export class Wiretap {
       readable.push(parsePeerId(body.from.id), body.data)
     }
 
-    return { tap: this, arrival, readable: Buffer.concat(readable), rest }
+    const message = body?.kind === 'message' ? Buffer.from(body.data) : undefined
+    return { tap: this, arrival, readable: Buffer.concat(readable), rest, message }
   }
 }
 
@@ -112,7 +125,7 @@ export async function traceMessage(
   for (const tap of taps) {
     for (const arrival of tap.arrivals?.filter(isMatch) ?? []) {
       const view = await tap.examine(arrival)
-      const later = view.readable.includes(text)
+      const later = view.message?.includes(text)
         ? []
         : await traceMessage(taps, text, tap.id, view.rest)
 
@@ -123,4 +136,30 @@ export async function traceMessage(
   }
 
   return undefined
+}
+
+/**
+ * Searches all that a peer could read for the secret, and for any trace of the other named peers.
+ * `addresses` are the private addresses of some of them.
+ */
+export function summarize(
+  { tap, arrival, readable }: View,
+  secret: string | Buffer,
+  peers: readonly { readonly id: string; readonly name: string }[],
+  addresses: readonly string[],
+): Station {
+  const mentions = (id: string | undefined) =>
+    id !== undefined && readable.includes(Buffer.from(parsePeerId(id)))
+
+  // A delivery hop knows which of its users owns a mailbox.
+  const decoded = addresses.map((address) => tryDecodeAddress(Buffer.from(address, 'base64url')))
+  const isKnown = (id: string) =>
+    mentions(id) || mentions(decoded.find((address) => address?.id === id)?.mailbox)
+
+  return {
+    name: tap.name,
+    knows: peers.filter(({ id }) => id !== tap.id && isKnown(id)).map(({ name }) => name),
+    canRead: readable.includes(secret),
+    cellBytes: arrival.frame.length,
+  }
 }

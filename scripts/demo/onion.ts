@@ -5,19 +5,11 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import type { TourPeer } from '../../dashboard/tour/state.ts'
+import type { Station } from './onion-wiretap.ts'
 
 export const ONION_NETWORK = 'onion'
 /** The hops are listed, the users are counted, and the message arrives. */
 export const ONION_STAGES = 3
-
-/** A peer that the message has reached, and what it could learn from it. */
-export interface Station {
-  readonly name: string
-  /** The other peers that it can connect with the message. */
-  readonly knows: readonly string[]
-  readonly canRead: boolean
-  readonly cellBytes: number
-}
 
 export interface OnionReport {
   passedStages: number

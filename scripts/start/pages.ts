@@ -18,14 +18,7 @@ const STYLE = `
   .gallery li { gap: 0.3rem }
   .gallery img { width: 100%; aspect-ratio: 27 / 17; margin-bottom: 0.4rem; border-radius: 6px }
   .gallery h3 a { display: grid; text-decoration: none }
-  body:has(.peers) { max-width: 110rem }
   .top nav { flex-wrap: wrap }
-  .actions { display: flex; align-items: center; gap: 1rem }
-  .peers { display: grid; gap: 1rem; grid-template-columns: repeat(auto-fit, minmax(min(28rem, 100%), 1fr)) }
-  .peer { gap: 0.5rem }
-  .peer :is(textarea, iframe) { width: 100%; border: 1px solid var(--border); border-radius: 6px }
-  .peer textarea { max-height: 45vh; padding: 0.6rem; background: none; color: inherit; font: 0.8rem / 1.5 var(--mono); resize: none }
-  .peer iframe { display: block; height: 13rem }
 `
 
 /** Reloading only at the end keeps the focus, and does not interrupt a screen reader. */

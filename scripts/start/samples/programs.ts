@@ -1,6 +1,6 @@
 // Turns the first sample of each guide into programs for two peers, Ada and Bob. The samples are
 // read from the guides. This file adds what a guide takes for granted, such as a room, and a line
-// that shows the result. runner.ts defines `network`, `login` and `exchange()` for these additions.
+// that shows the result. docs/samples.md lists the names that the page defines for these additions.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -35,14 +35,18 @@ const both = (program: Sample['ada']): Sample => ({ ada: program, bob: program }
 const withLogin = (code: string) =>
   code.replace(/edge: '\/edge',\s+auth: '\/api\/waypost'/, "...(await login('ada'))")
 
-/** Returns the lines before the one that contains `text`. */
-function before(text: string, code: string): string {
+/** Splits the code above the line that contains `text`. */
+function splitAt(text: string, code: string): [before: string, rest: string] {
   if (!code.includes(text)) {
     throw new Error(`The sample no longer contains '${text}'.`)
   }
 
-  return code.slice(0, code.lastIndexOf('\n', code.indexOf(text)))
+  const index = code.lastIndexOf('\n', code.indexOf(text))
+  return [code.slice(0, index), code.slice(index)]
 }
+
+const before = (text: string, code: string) => splitAt(text, code)[0]
+const startingAt = (text: string, code: string) => splitAt(text, code)[1]
 
 /** The keys are the names of the guides. docs/samples.md says why the others are missing. */
 export const SAMPLES: Readonly<Record<string, Sample>> = {
@@ -56,20 +60,32 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     ...both((code) => [code]),
     note: 'These messages go through the edge. With the option `mesh: true`, peers gossip them too.',
   },
-  dht: { ada: (code) => [code] },
+  dht: {
+    note: 'Ada publishes the scores under a name. Bob knows only her id and that name.',
+    ada: (code) => [
+      before('// Any peer', code),
+      `console.log('I have published the scores')\nawait exchange(waypost.id)`,
+    ],
+    bob: (code) => [
+      before('dht.put', code),
+      `const bob = await exchange()\nconsole.log('Looking up the scores that', bob, 'has published')`,
+      startingAt('// Any peer', code).replace('waypost.id', 'bob'),
+    ],
+  },
   agreement: {
-    ada: (code) => [WITH_BOB, code, `console.log('verified', decision.key)`],
+    ada: (code) => [WITH_BOB, code, `console.log('The proof confirms', decision.key, decision.value)`],
     bob: (code) => [WITH_BOB, before('agreement.propose', code)],
   },
   dag: {
-    ada: (code) => [WITH_BOB, code],
-    bob: (code) => [WITH_BOB, before('seats.append', code)],
+    note: 'Ada and Bob both book seat 12A. Only one gets it, and both agree on who.',
+    ...both((code) => [WITH_BOB, code]),
   },
   private: {
-    note:
-      'Run `npm run onion-peers` in a second terminal, and copy the address that it prints. ' +
-      'Then press Run, and paste it when asked. The answer takes a minute or two.',
-    ada: (code) => [code],
+    ada: (code) => [
+      before('routes.address', code).replace("edge: '/edge', identity: 'ada'", 'edge, network'),
+      `showProgress(routes)\nconst bob = await exchange() // His address`,
+      startingAt('tips.send', code).replace(/prompt\(.+?\)/, 'bob'),
+    ],
   },
   compute: {
     block: 1,
@@ -80,7 +96,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   documents: { note: LOGIN_NOTE, ...both((code) => [withLogin(code)]) },
   feeds: { note: LOGIN_NOTE, ...both((code) => [withLogin(code)]) },
   editors: {
-    note: 'The first run installs the editor. Type below either program.',
+    note: 'The first run installs the editor. Then type into either one.',
     ...both((code) => [code]),
   },
   react: both((code) => [
@@ -102,16 +118,18 @@ room.on('join', (peer) => files.sendFile(file, { to: peer }))`,
   },
   calls: both((code) => [code]),
   games: both((code) => [IN_ROOM, code]),
-  identities: { ada: (code) => [code] },
+  identities: {
+    ada: (code) => [code, `console.log('In every run, my id ends in', id.slice(-6))`],
+  },
   logins: { block: 1, note: LOGIN_NOTE, ada: (code) => [withLogin(code), SHOW_USER] },
   sharing: { note: LOGIN_NOTE, ada: (code) => [LOGGED_IN, code] },
   verification: {
     note: LOGIN_NOTE,
-    ...both((code) => [LOGGED_IN, code, `console.log(await findUser(waypost, 'bob'))`]),
+    ...both((code) => [LOGGED_IN, code, `console.log('Bob is', (await findUser(waypost, 'bob')).verification)`]),
   },
   recovery: {
     note: `${LOGIN_NOTE} Ada has only this device, so none is removed.`,
-    ada: (code) => [LOGGED_IN, code, 'console.log(await listDevices(waypost))'],
+    ada: (code) => [LOGGED_IN, code, `console.log('My devices:', (await listDevices(waypost)).map(({ name }) => name))`],
   },
   connections: { ada: (code) => [IN_ROOM, code], bob: () => [IN_ROOM] },
   bandwidth: {
@@ -136,7 +154,8 @@ const OTHER_NAME: Readonly<Record<string, string>> = {
 
 /** Returns the program of each peer, by the peer's name. */
 export function programsOf(name: string, { block = 0, ada, bob }: Sample): Record<string, string> {
-  const code = `// From the guide:\n${readGuide(name).blocks[block]}`
+  // The page shows the real output, so it leaves out the comments that state it.
+  const code = `// From the guide:\n${readGuide(name).blocks[block]}`.replace(/ \/\/ => .+/g, '')
   const toText = (paragraphs: readonly string[]) => paragraphs.map((it) => it.trim()).join('\n\n')
   const swapNames = (text: string) =>
     text.replace(/\b(?:ada|bob)\b/gi, (word) => OTHER_NAME[word] ?? word)

@@ -46,5 +46,16 @@ export async function startCopy({ devVars = '', packageFolders = [] }: CopyOptio
     })
   }
 
-  return { folder, url: `http://localhost:${port}`, child, exitCode, output: () => output }
+  /** Resolves once the edge runs, however long that takes, and rejects if the script ends first. */
+  async function running(): Promise<void> {
+    while (!output.includes('Waypost is running')) {
+      if (child.exitCode !== null || child.signalCode !== null) {
+        throw new Error(`npm start has ended:\n${output}`)
+      }
+
+      await Promise.race([once(child.stdout, 'data'), exitCode])
+    }
+  }
+
+  return { folder, url: `http://localhost:${port}`, child, exitCode, running, output: () => output }
 }
