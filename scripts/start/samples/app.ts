@@ -42,7 +42,9 @@ export function samplesApp(startExtraEdge: StartExtraEdge) {
   const onionEdge = onFirstUse(() => startExtraEdge({}))
   let onionPeers: OnionPeers | undefined
 
-  app.get('/onion-peers', (c) => (onionPeers ? c.json(onionPeers.report) : c.text('The peers have stopped.', 404)))
+  app.get('/onion-peers', (c) =>
+    onionPeers ? c.json(onionPeers.report) : c.text('The peers have stopped.', 404),
+  )
   app.post('/onion-peers', (c) => {
     if (onionPeers === undefined || onionPeers.report.failure !== undefined) {
       onionPeers = new OnionPeers(onionEdge())
@@ -148,7 +150,7 @@ function onionPage(name: string, { Ada: code = '' }: Record<string, string>): st
       <section id="onion" class="panel" aria-label="Result">
         <p id="headline" role="status">Starting the peers …</p>
         <div class="progress-and-route">
-          <ol id="steps" aria-label="Progress"></ol>
+          <ol id="waits" aria-label="Progress"></ol>
           <svg id="route" role="img"></svg>
         </div>
         <div id="findings" hidden>

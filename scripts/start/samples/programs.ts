@@ -73,7 +73,11 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     ],
   },
   agreement: {
-    ada: (code) => [WITH_BOB, code, `console.log('The proof confirms', decision.key, decision.value)`],
+    ada: (code) => [
+      WITH_BOB,
+      code,
+      `console.log('The proof confirms', decision.key, decision.value)`,
+    ],
     bob: (code) => [WITH_BOB, before('agreement.propose', code)],
   },
   dag: {
@@ -125,11 +129,19 @@ room.on('join', (peer) => files.sendFile(file, { to: peer }))`,
   sharing: { note: LOGIN_NOTE, ada: (code) => [LOGGED_IN, code] },
   verification: {
     note: LOGIN_NOTE,
-    ...both((code) => [LOGGED_IN, code, `console.log('Bob is', (await findUser(waypost, 'bob')).verification)`]),
+    ...both((code) => [
+      LOGGED_IN,
+      code,
+      `console.log('Bob is', (await findUser(waypost, 'bob')).verification)`,
+    ]),
   },
   recovery: {
     note: `${LOGIN_NOTE} Ada has only this device, so none is removed.`,
-    ada: (code) => [LOGGED_IN, code, `console.log('My devices:', (await listDevices(waypost)).map(({ name }) => name))`],
+    ada: (code) => [
+      LOGGED_IN,
+      code,
+      `console.log('My devices:', (await listDevices(waypost)).map(({ name }) => name))`,
+    ],
   },
   connections: { ada: (code) => [IN_ROOM, code], bob: () => [IN_ROOM] },
   bandwidth: {

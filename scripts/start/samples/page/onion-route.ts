@@ -90,7 +90,7 @@ function showFindings({ text, stations }: Delivery): void {
   const sizes = new Set(stations.map(({ cellBytes }) => cellBytes.toLocaleString('en')))
   find('#method').textContent =
     stations.length === 0
-      ? "The route is unknown, because the message did not reach Bob through his own delivery hop."
+      ? 'The route is unknown, because the message did not reach Bob through his own delivery hop.'
       : `On every link, the message had ${LIST.format(sizes)} bytes, like the cover traffic. This ` +
         "page knows the route only because all hops run on this computer: we tried each peer's " +
         'keys on what it received. In real use, the hops belong to different people.'

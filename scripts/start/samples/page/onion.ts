@@ -148,7 +148,7 @@ function show(run: Run): 'waiting' | 'ended' {
     timesMs.push(performance.now())
   }
 
-  find('#steps').replaceChildren(...STEPS.map((step, index) => createStep(step, index, run)))
+  find('#waits').replaceChildren(...STEPS.map((step, index) => createStep(step, index, run)))
   showRoute(report.hops, delivery)
 
   if (failure !== undefined) {

@@ -40,7 +40,14 @@ export function runPeers(): void {
       },
     }
 
-    void runProgram(peer, { network, names, after, globals, onFinished: release, onFailed: release })
+    void runProgram(peer, {
+      network,
+      names,
+      after,
+      globals,
+      onFinished: release,
+      onFailed: release,
+    })
   }
 
   if (document.querySelector('#Bob')) {

@@ -26,7 +26,9 @@ async function expectAnswerAndRoute(page: Page): Promise<void> {
   ])
 }
 
-it('starts its peers, and shows progress, the answer and the route', { timeout: 300_000 }, async () => {
+it('starts its peers, and shows progress, the answer and the route', {
+  timeout: 300_000,
+}, async () => {
   const { url, running, child, exitCode } = await startCopy({ devVars: DEV_VARS })
   const browser = await startChromium()
   onTestFinished(() => browser.close())
@@ -35,7 +37,7 @@ it('starts its peers, and shows progress, the answer and the route', { timeout: 
   await running()
   await page.goto(`${url}/samples/private`)
 
-  const currentStep = await page.locator('#steps .waiting').innerText()
+  const currentStep = await page.locator('#waits .waiting').innerText()
   expect(currentStep).toMatch(/^The edge lists the hops.*\d+ s$/s)
 
   await expectAnswerAndRoute(page)
