@@ -30,6 +30,7 @@ const FILES = `const files = room.channel('files')`
 
 const LOGIN_NOTE =
   'This sample needs logins, so `login()` supplies the options `edge` and `auth` of a closed edge.'
+const TWO_VOTERS_NOTE = 'Waypost warns because this sample has only two voters, and not four.'
 
 const both = (program: Sample['ada']): Sample => ({ ada: program, bob: program })
 const withLogin = (code: string) =>
@@ -73,6 +74,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     ],
   },
   agreement: {
+    note: TWO_VOTERS_NOTE,
     ada: (code) => [
       WITH_BOB,
       code,
@@ -81,7 +83,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     bob: (code) => [WITH_BOB, before('agreement.propose', code)],
   },
   dag: {
-    note: 'Ada and Bob both book seat 12A. Only one gets it, and both agree on who.',
+    note: `Ada and Bob both book seat 12A, and agree on who gets it. ${TWO_VOTERS_NOTE}`,
     ...both((code) => [WITH_BOB, code]),
   },
   private: {

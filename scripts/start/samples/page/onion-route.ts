@@ -60,7 +60,9 @@ function drawRoute(hops: readonly string[], stations: readonly Station[]): void 
 
   const peers = [...points].flatMap(([name, { x, y }]) => {
     const isTaken = route.includes(name)
-    const label = Object.assign(draw('text', isTaken, { x, y, dy: 27 }), {
+    // The top row has its labels above it, where no line crosses them.
+    const dy = Number.parseFloat(y) < 50 ? -18 : 27
+    const label = Object.assign(draw('text', isTaken, { x, y, dy }), {
       textContent: toLabel(name),
     })
 

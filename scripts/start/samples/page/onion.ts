@@ -59,7 +59,7 @@ const STEPS: readonly Step[] = [
   {
     title: "Bob's answer comes back",
     explain: (seconds) =>
-      `It follows his receipt on a route of its own, in about ${seconds(LAYERS.length + 2)} s.`,
+      `It follows his receipt through three hops, in ${seconds(LAYERS.length + 2)} s or a little more.`,
     isDone: ({ answer }) => answer !== undefined,
   },
 ]
@@ -168,7 +168,7 @@ function show(run: Run): 'waiting' | 'ended' {
   } else if (report.listed === 'users') {
     showHeadline('Sending your message to Bob …')
   } else {
-    showHeadline('Starting the network, which is needed only once …')
+    showHeadline('Starting the network. The first answer takes about two minutes …')
   }
 
   return 'waiting'

@@ -6,8 +6,11 @@ import { expectAccessible } from '../../../examples/accessibility.ts'
 import { startChromium } from '../../../support/pages/browser.ts'
 import { startCopy } from './start-copy.ts'
 
-/** An answer takes about 20 ticks. The demo's test spends the time of the default tick. */
-const DEV_VARS = 'ICE_SERVERS=[]\nPRIVATE_TICK_MS=1500\n'
+/**
+ * The first answer takes about 23 ticks, so we shorten them. The peers need over a second of CPU
+ * time in each, and would lose cells on a busy machine if it were much shorter.
+ */
+const DEV_VARS = 'ICE_SERVERS=[]\nPRIVATE_TICK_MS=3000\n'
 
 async function expectAnswerAndRoute(page: Page): Promise<void> {
   const outcome = page.locator('#headline:is(.finished, .failed)')
@@ -27,7 +30,7 @@ async function expectAnswerAndRoute(page: Page): Promise<void> {
 }
 
 it('starts its peers, and shows progress, the answer and the route', {
-  timeout: 300_000,
+  timeout: 420_000,
 }, async () => {
   const { url, running, child, exitCode } = await startCopy({ devVars: DEV_VARS })
   const browser = await startChromium()

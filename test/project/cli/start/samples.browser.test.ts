@@ -84,7 +84,7 @@ it('runs every sample, and an edited one', { timeout: 300_000 }, async () => {
   expect(await editor.evaluate((it) => it.scrollHeight <= it.clientHeight)).toBe(true)
 
   await editor.press('Shift+Tab')
-  expect(await page.evaluate(() => document.activeElement?.id)).toBe('run')
+  expect(await page.locator(':focus').innerText()).toBe('Read the guide')
 
   await run(page)
   expect(await readOutput(page)).toBe('{ key: "kkkkkkkk…" }')
