@@ -108,6 +108,7 @@ function listPage(): string {
 
   return page(
     'Samples',
+    'Samples',
     html`<p>
         Edit and run the first sample of each guide.
         <a href="/docs/samples.html">How this works, and which guides are missing</a>
@@ -124,6 +125,7 @@ function samplePage(name: string, programs: Record<string, string>, note = ''): 
   const peers = Object.entries(programs)
 
   return page(
+    'Samples',
     readGuide(name).title,
     html`${ASSETS}
       <p class="actions">
@@ -140,6 +142,7 @@ function samplePage(name: string, programs: Record<string, string>, note = ''): 
 /** The visitor takes Ada's part, and Bob runs in Node. page/onion.ts fills in the result. */
 function onionPage(name: string, { Ada: code = '' }: Record<string, string>): string {
   return page(
+    'Samples',
     readGuide(name).title,
     html`${ASSETS}
       <p>
