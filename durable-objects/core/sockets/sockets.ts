@@ -107,7 +107,6 @@ export class Sockets<State> {
   readonly #unread: UnreadBytes
   #sweptAtMs = 0
   #settingsHash: string
-  #hasSeenFreshSocket = false
   #hasRestoredAll = false
   #droppedSocketsOnWake = false
 
@@ -151,6 +150,10 @@ export class Sockets<State> {
     return restored ?? this.#store.list().find((socket) => this.isOpen(socket))
   }
 
+  /**
+   * The platform forgets a socket's tags as soon as a write to it fails, which can be before the
+   * close event. So we read them when we accept or restore a socket, and keep them.
+   */
   tagsOf(socket: WebSocket): Tags {
     let tags = this.#tags.get(socket)
     if (tags === undefined) {
@@ -247,6 +250,7 @@ export class Sockets<State> {
 
   /** Like `add`, for a socket that has already been accepted. */
   track(socket: WebSocket, state: State, attachment: unknown = state): void {
+    this.#tags.set(socket, this.#store.readTags(socket))
     this.#store.writeAttachment(socket, attachment)
     this.#open.set(socket, state)
   }
@@ -468,32 +472,13 @@ export class Sockets<State> {
     return state
   }
 
-  /**
-   * Stale sockets are closed before a new one is accepted, so an object never has a mix of stale
-   * and fresh ones. Once one socket has proved fresh, we therefore skip reading the others' tags.
-   */
   #isStale(socket: WebSocket): boolean {
-    if (this.#hasSeenFreshSocket) {
-      return false
-    }
-
     const { settingsHash, version } = this.tagsOf(socket)
-    if (version !== this.#options.version) {
-      return true
-    }
 
     // An application can route sockets directly to its own class, bypassing the edge. Those sockets
-    // have no hash. They may stay, but say nothing about the others.
-    if (settingsHash === undefined) {
-      return false
-    }
-
-    if (settingsHash !== this.#settingsHash) {
-      return true
-    }
-
-    this.#hasSeenFreshSocket = true
-    return false
+    // have no hash, and may stay.
+    const hasOtherSettings = settingsHash !== undefined && settingsHash !== this.#settingsHash
+    return hasOtherSettings || version !== this.#options.version
   }
 
   /**

@@ -215,6 +215,38 @@ describe('hibernation', () => {
     await alice.nextMember('reconnecting')
   })
 
+  it('does not hide lost connections that the platform has already released', async () => {
+    const room = 'released'
+    const members = [
+      await RoomSocket.join(room),
+      await RoomSocket.join(room),
+      await RoomSocket.join(room),
+    ] as const
+    const [alice, ...lost] = members
+    await Promise.all(members.map((member) => member.welcomed()))
+    await evictDurableObject(roomObject(room))
+
+    // Once a write to a dead connection has failed, workerd no longer tells its tags.
+    await runInDurableObject(roomObject(room), async (object, ctx) => {
+      const sockets = lost.flatMap(({ peer }) => ctx.getWebSockets(`peer:${toBase64url(peer)}`))
+      const getTags = ctx.getTags.bind(ctx)
+      using _ = vi.spyOn(ctx, 'getTags').mockImplementation((socket) => {
+        if (sockets.includes(socket)) {
+          throw new Error('The socket has been released.')
+        }
+
+        return getTags(socket)
+      })
+
+      for (const socket of sockets) {
+        await object.webSocketError?.(socket, new Error('Network connection lost.'))
+      }
+    })
+
+    await alice.nextMember('reconnecting')
+    await alice.nextMember('reconnecting')
+  })
+
   it('does not stop the room from answering pings', async () => {
     const alice = await RoomSocket.join('asleep and pinged')
     await alice.welcomed()

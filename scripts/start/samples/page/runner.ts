@@ -113,7 +113,10 @@ export async function runProgram(peer: string, options: RunOptions): Promise<voi
 /** Counts the seconds meanwhile, because a sample's first run may have to install packages. */
 async function compile(code: string, status: HTMLElement): Promise<string> {
   const time = Object.assign(create('span', '', ''), { ariaHidden: 'true' })
-  status.replaceChildren('Compiling the program, and installing any packages that it needs … ', time)
+  status.replaceChildren(
+    'Compiling the program, and installing any packages that it needs … ',
+    time,
+  )
 
   let seconds = 0
   const timer = setInterval(() => time.replaceChildren(`${++seconds} s`), 1_000)
