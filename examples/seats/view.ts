@@ -45,7 +45,12 @@ export class View {
     // A button that is disabled would lose the keyboard's focus.
     for (const seat of SEATS) {
       const button = el('button', 'seat', `${seat} `, el('small', ''))
-      button.onclick = () => button.ariaDisabled === 'false' && book(seat)
+      button.onclick = () => {
+        if (button.ariaDisabled === 'false') {
+          $('#yours').textContent = `Your booking of ${seat} is waiting for the vote.`
+          book(seat)
+        }
+      }
       this.#seats.set(seat, button)
     }
 

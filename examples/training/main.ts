@@ -101,8 +101,12 @@ function startHelper(shard: number) {
     .finally(() => model.dispose())
 }
 
+// Until its first round, our model has learned nothing from the others, so it gets no score.
+let hasScore = false
+
 await trainTogether(room, together, examples, async (round) => {
-  if (round % ROUNDS_PER_TEST === 0) {
+  if (round > 0 && (!hasScore || round % ROUNDS_PER_TEST === 0)) {
+    hasScore = true
     averaged.setWeights(together.getWeights())
     plot({ together: averaged.percentCorrect(test), alone: alone.percentCorrect(test) })
     guess()

@@ -62,6 +62,8 @@ it('learns unseen digits for a lone visitor, and goes on when the first tab is h
   await hide(first)
   const second = await visit(await browser.emptyPage(), hashOf(first))
   const countHelpers = () => second.locator('#peers li', { hasText: 'Helper' }).count()
+  await shows(second, '#together', /\d%/)
+  expect(await percent(second, 'together'), 'its first score').toBeGreaterThan(50)
   await learns(second)
   await shows(second, '#challenge', '3, 4')
   await expect.poll(countHelpers).toBe(2)

@@ -263,7 +263,7 @@ export class Users {
 
     const pin = (await this.#findByUser(userId, options)) ?? (await this.#addUser(userId))
     if (pin === undefined) {
-      throw identityError('user-unknown', `the user '${userId}' has never connected`)
+      throw identityError('user-unknown', `the user '${userId}' has never connected, or was erased`)
     }
 
     return pin

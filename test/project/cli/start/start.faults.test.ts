@@ -88,6 +88,7 @@ it("serves each page that the README's table of the designs' systems links to", 
     const status = async () => (await fetch(url + pathname)).status
     await expect.poll(status, { ...WHILE_BUILDING, message: link }).not.toBe(202)
     expect(await status(), link).toBe(200)
+    expect(await (await fetch(url + pathname)).text(), 'a way back').toContain('href="/examples/"')
 
     // The dashboard shows the playground for any fragment that it does not know.
     if (pathname === '/' && hash !== '') {
