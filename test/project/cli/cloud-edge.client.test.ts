@@ -1,12 +1,13 @@
 // Tests the production-like mode itself, using a small Worker whose costs are known
 // (cloud-fixture.edge.ts).
 
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../../cli/test-edge.ts'
 import { sourceConfig } from '../../../scripts/source-edge.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { buildFromSource } from '../../support/servers/local-edge.ts'
+import { Webhook } from '../../support/servers/webhook.ts'
 import { waitOutMidnight } from '../../support/time/midnight.ts'
 
 const FIXTURE = 'test/project/cli/cloud-fixture.edge.ts'
@@ -122,6 +123,18 @@ it('keeps what a timer has written just before its object hibernates', async () 
     await edge.advance(60_000)
     expect(await get(edge, 'takeWrite')).toBe('true')
   }
+})
+
+it("does not skip to the timeout of a running alarm's request", async () => {
+  const webhook = await Webhook.start()
+  onTestFinished(() => webhook.stop())
+  webhook.delayMs = 300
+  await using edge = await startFixture()
+
+  await get(edge, `notify?${webhook.url}`)
+  await edge.advance(60_000)
+  expect(await get(edge, 'takeWrite')).toBe('true')
+  expect(webhook.received).toHaveLength(1)
 })
 
 it('evicts objects at random', async () => {

@@ -1,6 +1,8 @@
 // A Worker and an object whose costs are known, for the tests of the production-like mode.
 
 import { DurableObject } from 'cloudflare:workers'
+import { postJson } from '../../../durable-objects/core/post-json.ts'
+import { WEBHOOK_TIMEOUT_MS } from '../../../protocol/features/monitoring/alerts.ts'
 
 interface Env {
   readonly NOTES: DurableObjectNamespace<Notes>
@@ -9,6 +11,7 @@ interface Env {
 
 export class Notes extends DurableObject<Env> {
   #messages = 0
+  #webhookUrl: string | undefined
 
   override fetch(): Response {
     const { 0: client, 1: server } = new WebSocketPair()
@@ -26,8 +29,13 @@ export class Notes extends DurableObject<Env> {
     socket.send(`${this.env.WORD} ${++this.#messages}`)
   }
 
-  override alarm(): void {
+  override async alarm(): Promise<void> {
     this.ctx.storage.kv.put('reminded', true)
+
+    if (this.#webhookUrl !== undefined) {
+      await postJson(this.#webhookUrl, {}, WEBHOOK_TIMEOUT_MS)
+      this.ctx.storage.kv.put('late', true)
+    }
   }
 
   write(): number {
@@ -42,6 +50,12 @@ export class Notes extends DurableObject<Env> {
 
   remind(): Promise<void> {
     return this.ctx.storage.setAlarm(Date.now() + 3_600_000)
+  }
+
+  /** Sets an alarm that is due at once, and that writes only if the webhook answers in time. */
+  notify(webhookUrl: string): Promise<void> {
+    this.#webhookUrl = webhookUrl
+    return this.ctx.storage.setAlarm(Date.now())
   }
 
   linger(): void {
@@ -152,6 +166,10 @@ async function answer(request: Request, env: Env, route: string): Promise<unknow
     const atMs = Date.now() + 30_000
     await env.NOTES.getByName('other').stallAt(atMs)
     return notes.writeAt(atMs)
+  }
+
+  if (route === 'notify') {
+    return notes.notify(new URL(request.url).search.slice(1))
   }
 
   if (route !== 'chain') {

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 export interface Received {
   readonly path: string
@@ -15,9 +16,12 @@ export interface Received {
 export class Webhook {
   readonly received: Received[] = []
   status = 200
+  /** How long each answer takes. */
+  delayMs = 0
   readonly #server = createServer(async (request, response) => {
     const { url: path = '', headers } = request
     this.received.push({ path, headers, body: await text(request), atMs: performance.now() })
+    await sleep(this.delayMs)
     response.writeHead(this.status).end()
   })
 

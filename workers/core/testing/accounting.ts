@@ -169,7 +169,7 @@ export const CALL_HEADER = 'waypost-test-call'
 export const objects = new Map<string, ObjectRecord>()
 /**
  * The calls in progress, keyed by call id. The caller creates the callee's invocation and sends the
- * id with the call, so that the object can find that invocation here.
+ * id with the call, so that the object can find that invocation here. Running alarms count too.
  */
 export const callsInProgress = new Map<string, Invocation>()
 

@@ -103,19 +103,26 @@ export class ObjectHost extends DurableObject {
   }
 
   async #runAlarmHandler(args: readonly unknown[]): Promise<void> {
-    this.#record.alarm = 'none'
+    const record = this.#record
+    record.alarm = 'none'
+
+    // An alarm counts as a call, so that the clock does not jump to a timeout of its handler.
+    const callId = `alarm of ${this.ctx.id}`
+    callsInProgress.set(callId, newInvocation(`${record.label}.alarm`, record))
 
     try {
       throwIfAtLimit('objectRequests', 'objectGbSeconds')
-      count('alarms', this.#record.label)
-      await this.#dispatch('alarm', args)
+      count('alarms', record.label)
+      await this.#dispatch('alarm', args, callId)
     } catch (error) {
       // Unless the handler has set a new alarm, workerd retries at a time that only it knows.
-      if (this.#record.alarm === 'none') {
-        this.#record.alarm = 'unknown'
+      if (record.alarm === 'none') {
+        record.alarm = 'unknown'
       }
 
       throw error
+    } finally {
+      callsInProgress.delete(callId)
     }
   }
 
@@ -142,12 +149,11 @@ export class ObjectHost extends DurableObject {
     args: readonly unknown[],
     callId?: string | null,
   ): Promise<unknown> {
-    // An alarm has no caller, but a socket's events reach the object through a Worker.
+    // A socket's events are no calls, but they too reach the object through a Worker.
     const record = this.#record
-    const callerStack = method === 'alarm' ? [] : ['Worker']
     const invocation =
       callsInProgress.get(callId ?? '') ??
-      newInvocation(`${record.label}.${method}`, record, [], callerStack)
+      newInvocation(`${record.label}.${method}`, record, [], ['Worker'])
 
     record.newestStack = invocation.stack
     const release = record.keepAwake()
