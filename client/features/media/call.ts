@@ -244,9 +244,6 @@ export class Call {
     }
 
     switch (effect.kind) {
-      case 'resendOffer':
-        return this.#sendDescription(connection.localDescription)
-
       case 'offer':
         // An offer need not wait for the machine's queue of operations, as the browser orders it.
         void this.#offer(connection)
@@ -283,6 +280,13 @@ export class Call {
           ? this.#answerOnNewConnection(connection, description)
           : this.#answer(connection, description)
       }
+
+      case 'resendDescriptions':
+        if (connection.currentLocalDescription?.type === 'answer') {
+          this.#sendDescription(connection.currentLocalDescription)
+        }
+
+        return this.#sendDescription(connection.pendingLocalDescription)
 
       case 'restartIce':
         connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
@@ -375,7 +379,7 @@ export class Call {
   }
 
   #sendSignal(content: SignalContent): void {
-    const signal = this.#machine.withCallNumbers(content)
+    const signal = this.#machine.withNumbers(content)
 
     // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
     this.#signals.send(utf8(withLowHostPriority(JSON.stringify(signal))))

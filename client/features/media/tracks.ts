@@ -79,7 +79,14 @@ function isBeingSent(track: MediaStreamTrack, senders: Iterable<RTCRtpSender>): 
   return [...senders].some((sender) => sender.track === track)
 }
 
-/** Starts sending the tracks that none of the stream's senders has yet. */
+/**
+ * Starts sending the tracks that none of the stream's senders has yet.
+ *
+ * `addTrack` lets a track share a transceiver with one of the peer's, so that the first offer and
+ * its answer set up both directions. A later track gets a transceiver that only sends, because the
+ * offer that adds it may be rolled back. On a shared transceiver, Chromium 156 then keeps decoding
+ * the peer's video, but never passes it to the track again (2027-01-04).
+ */
 function addTracks(
   connection: RTCPeerConnection,
   stream: MediaStream,
@@ -90,11 +97,16 @@ function addTracks(
       continue
     }
 
-    // `addTrack` throws if we already send the track as part of another stream.
-    if (isBeingSent(track, connection.getSenders())) {
-      senders.add(connection.addTransceiver(track, { streams: [stream] }).sender)
-    } else {
+    // `addTrack` also throws if we already send the track as part of another stream.
+    const isFirstNegotiation = connection.remoteDescription === null
+    if (isFirstNegotiation && !isBeingSent(track, connection.getSenders())) {
       senders.add(connection.addTrack(track, stream))
+    } else {
+      const { sender } = connection.addTransceiver(track, {
+        direction: 'sendonly',
+        streams: [stream],
+      })
+      senders.add(sender)
     }
   }
 }

@@ -11,6 +11,9 @@
 // A call can end on one side while the other still has it, because a peer that has lost the edge is
 // removed from the room without knowing it. Its old connection cannot negotiate with our new one.
 // So each side numbers its calls, and puts the number into its signals.
+//
+// A side that cannot tell whether its offer has arrived sends it again. Offers are numbered too, so
+// that neither an offer nor its answer is applied twice.
 
 import type { Description, ListedStream, Signal, SignalContent } from './signals.ts'
 
@@ -48,6 +51,8 @@ export type CallOperation<Outgoing> =
   | { readonly kind: 'addCandidate'; readonly candidate: object; readonly mayFail: boolean }
   | ({ readonly kind: 'acceptAnswer' } & RemoteDescription)
   | ({ readonly kind: 'answer'; readonly needsNewConnection: boolean } & RemoteDescription)
+  /** Send our answer to their last offer again, and then our unanswered offer, if there are any. */
+  | { readonly kind: 'resendDescriptions' }
   /** Renew the TURN credentials, and then restart ICE. */
   | { readonly kind: 'restartIce' }
   /** Renew the TURN credentials, and then ask the other side to restart ICE. */
@@ -62,7 +67,6 @@ export type CallEffect<Outgoing> =
   | { readonly kind: 'start'; readonly operation: CallOperation<Outgoing> }
   /** Create an offer and send it. The browser orders this among the operations by itself. */
   | { readonly kind: 'offer' }
-  | { readonly kind: 'resendOffer' }
   /** Send an empty signal, so that the other side learns the number of this call. */
   | { readonly kind: 'introduce' }
 
@@ -70,6 +74,7 @@ export type CallEffect<Outgoing> =
 type Task<Outgoing> =
   | Extract<CallInput<Outgoing>, { kind: 'signal' | 'streamsChanged' }>
   | { readonly kind: 'reconnectUnlessConnected' }
+  | { readonly kind: 'resendDescriptions' }
 
 export interface CallMachineOptions {
   /** Higher than the number of every earlier call of this endpoint. */
@@ -83,6 +88,10 @@ export class CallMachine<Outgoing> {
   readonly #isPolite: boolean
   readonly #tasks: Task<Outgoing>[] = []
   #theirCallNumber: number | undefined
+  /** The number of our latest offer. The first is 1. */
+  #ourOfferNumber = 0
+  /** The number of the latest offer that we have answered. */
+  #theirOfferNumber: number | undefined = 0
   #state: 'opening' | 'idle' | 'operating' = 'opening'
   #isOffering = false
   /** True if the other side's latest description was an offer that we ignored. */
@@ -109,9 +118,15 @@ export class CallMachine<Outgoing> {
     return this.#theirCallNumber !== undefined && senderCallNumber > this.#theirCallNumber
   }
 
-  /** Adds the numbers of both calls to a signal that we are about to send. */
-  withCallNumbers(content: SignalContent): Signal {
-    return { ...content, from: this.#ourCallNumber, to: this.#theirCallNumber }
+  /** Adds the numbers of both calls, and of the offer, to a signal that we are about to send. */
+  withNumbers(content: SignalContent): Signal {
+    const signal = { ...content, from: this.#ourCallNumber, to: this.#theirCallNumber }
+    if (content.description === undefined) {
+      return signal
+    }
+
+    const isOffer = content.description.type === 'offer'
+    return { ...signal, offerNumber: isOffer ? this.#ourOfferNumber : this.#theirOfferNumber }
   }
 
   #handle(
@@ -133,6 +148,7 @@ export class CallMachine<Outgoing> {
 
       case 'negotiationNeeded':
         this.#isOffering = true
+        this.#ourOfferNumber++
         return [{ kind: 'offer' }]
 
       case 'offerSettled':
@@ -161,10 +177,11 @@ export class CallMachine<Outgoing> {
       case 'linkRestored':
         // Our offer or its answer may have been lost, and so may a request to restart ICE.
         if (connection?.signalingState === 'have-local-offer') {
-          return [{ kind: 'resendOffer' }]
+          this.#tasks.push({ kind: 'resendDescriptions' })
+        } else {
+          this.#reconnectIfLost(connection)
         }
 
-        this.#reconnectIfLost(connection)
         return []
     }
   }
@@ -219,6 +236,9 @@ export class CallMachine<Outgoing> {
       case 'signal':
         return this.#chooseOperationForSignal(task.signal, connection)
 
+      case 'resendDescriptions':
+        return task
+
       case 'reconnectUnlessConnected':
         if (connection.connectionState === 'connected') {
           return undefined
@@ -235,7 +255,8 @@ export class CallMachine<Outgoing> {
     signal: Signal,
     connection: ConnectionSnapshot,
   ): CallOperation<Outgoing> | undefined {
-    const { description, candidate, needsIceRestart, streams: theirStreams = [] } = signal
+    const { description, offerNumber, candidate, needsIceRestart } = signal
+    const theirStreams = signal.streams ?? []
 
     if (needsIceRestart && !this.#isPolite) {
       return { kind: 'restartIce' }
@@ -249,18 +270,30 @@ export class CallMachine<Outgoing> {
       return undefined
     }
 
-    this.#hasIgnoredOffer = false
-
     if (description.type !== 'offer') {
+      const isAwaited =
+        offerNumber === this.#ourOfferNumber && connection.signalingState === 'have-local-offer'
+      if (!isAwaited) {
+        return undefined
+      }
+
+      this.#hasIgnoredOffer = false
       return { kind: 'acceptAnswer', description, theirStreams }
     }
 
+    // They have repeated their offer, so our answer may have been lost.
+    if (offerNumber === this.#theirOfferNumber) {
+      return { kind: 'resendDescriptions' }
+    }
+
     const isCollision = this.#isOffering || connection.signalingState !== 'stable'
-    if (isCollision && !this.#isPolite) {
+    this.#hasIgnoredOffer = isCollision && !this.#isPolite
+    if (this.#hasIgnoredOffer) {
       // The polite side answers our offer instead.
-      this.#hasIgnoredOffer = true
       return undefined
     }
+
+    this.#theirOfferNumber = offerNumber
 
     // Answering rolls back our own offer. In Chromium 156, a connection sometimes stays `new`
     // forever after its first offer was rolled back (2026-12-25), so we replace such a connection.

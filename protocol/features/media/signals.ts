@@ -6,6 +6,8 @@ export interface Signal extends SignalContent {
   readonly from: number
   /** The number of the receiver's call, once the sender knows it. */
   readonly to?: number | undefined
+  /** Accompanies a description: the number of this offer, or of the offer that it answers. */
+  readonly offerNumber?: number | undefined
 }
 
 /** A signal without any of these fields only tells the receiver the number of the sender's call. */

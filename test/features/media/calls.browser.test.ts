@@ -128,6 +128,31 @@ const sees = (page: Page, names: readonly string[]) =>
 
 const reportOf = (page: Page) => page.evaluate(() => participant.waypost.status().report)
 
+/** Returns the two pages with the polite one first, which gives way if their offers collide. */
+async function politeFirst(one: Page, other: Page): Promise<[Page, Page]> {
+  const idOf = (page: Page) =>
+    page.evaluate(() => sdk.getFeatureHost(participant.waypost, 'probe').self.connectionId)
+
+  return (await idOf(one)) < (await idOf(other)) ? [one, other] : [other, one]
+}
+
+/** Holds back the page's next offer. Call the handle's `resolve` to let it go. */
+const holdNextOffer = (page: Page) =>
+  page.evaluateHandle(() => {
+    const { prototype } = RTCPeerConnection
+    const { setLocalDescription } = prototype
+    const hold = { isHolding: false, ...Promise.withResolvers<void>() }
+
+    prototype.setLocalDescription = async function (this: RTCPeerConnection) {
+      prototype.setLocalDescription = setLocalDescription
+      await this.setLocalDescription()
+      hold.isHolding = true
+      await hold.promise
+    }
+
+    return hold
+  })
+
 describe('a call', () => {
   it('carries audio and video in both directions until it ends, even after a network change', async () => {
     const room = newRoom()
@@ -177,6 +202,55 @@ describe('a call', () => {
     await openCall(bob)
     await sees(bob, ['Ada'])
     await flows(bob)
+  })
+
+  it('keeps its video if both sides add a stream at the same moment', async () => {
+    const room = newRoom()
+    const [viewer, speaker] = await politeFirst(await join('Ada', room), await join('Ada', room))
+    await share(speaker)
+    await sees(viewer, ['Ada'])
+    await flows(viewer)
+
+    const holds = [await holdNextOffer(viewer), await holdNextOffer(speaker)]
+    await Promise.all([share(viewer), share(speaker)])
+    for (const hold of holds) {
+      await expect.poll(() => hold.evaluate(({ isHolding }) => isHolding)).toBe(true)
+    }
+
+    await Promise.all(holds.map((hold) => hold.evaluate(({ resolve }) => resolve())))
+    await sees(viewer, ['Ada', 'Ada'])
+    await sees(speaker, ['Ada'])
+    await Promise.all([flows(viewer), flows(speaker)])
+  })
+
+  it('survives an offer that is repeated while the other side begins to share', async () => {
+    const room = newRoom()
+    const [viewer, speaker] = await politeFirst(await join('Ada', room), await join('Ada', room))
+    const offers = await speaker.evaluateHandle(() => {
+      const offers: (() => Promise<unknown>)[] = []
+      const { peers } = sdk.getFeatureHost(participant.waypost, 'media')
+      const send = peers.send.bind(peers)
+      peers.send = (to, bytes) => {
+        if (new TextDecoder().decode(bytes).includes('"offer"')) {
+          offers.push(() => send(to, bytes))
+        }
+
+        return send(to, bytes)
+      }
+
+      return offers
+    })
+    await share(speaker)
+    await sees(viewer, ['Ada'])
+
+    const hold = await holdNextOffer(viewer)
+    await share(viewer)
+    await expect.poll(() => hold.evaluate(({ isHolding }) => isHolding)).toBe(true)
+    await offers.evaluate((offers) => offers[0]!())
+    await hold.evaluate(({ resolve }) => resolve())
+
+    await sees(speaker, ['Ada'])
+    await Promise.all([flows(viewer), flows(speaker)])
   })
 
   it('follows the tracks of a shared stream, and delivers the metadata of each stream', async () => {

@@ -6,12 +6,13 @@ import {
   CallMachine,
   type ConnectionSnapshot,
 } from '../../../protocol/features/media/machine.ts'
-import type { SignalContent } from '../../../protocol/features/media/signals.ts'
+import type { Signal } from '../../../protocol/features/media/signals.ts'
 
 const OFFER = { type: 'offer', sdp: 'theirs' } as const
 const ANSWER = { type: 'answer', sdp: 'theirs' } as const
 const FINISHED = { kind: 'operationSettled' } as const
 const OPENED = { kind: 'openingSettled' } as const
+const RESEND = { kind: 'resendDescriptions' } as const
 
 const NEW = { signalingState: 'stable', connectionState: 'new', hasRemoteDescription: false }
 const CONNECTED = { ...NEW, connectionState: 'connected', hasRemoteDescription: true }
@@ -21,8 +22,9 @@ const withOwnOffer = (connection: ConnectionSnapshot) => ({
   signalingState: 'have-local-offer',
 })
 
-const signal = (content: SignalContent, to?: number) =>
-  ({ kind: 'signal', signal: { ...content, from: 7, to } }) as const
+/** Unless `content` says otherwise, a description is the first offer, or the answer to it. */
+const signal = (content: Partial<Signal>, to?: number) =>
+  ({ kind: 'signal', signal: { offerNumber: 1, ...content, from: 7, to } }) as const
 
 /** Returns call number 3, with a connection. `run` unwraps the operations that are started. */
 function openCall({ isPolite }: { isPolite: boolean }) {
@@ -34,7 +36,12 @@ function openCall({ isPolite }: { isPolite: boolean }) {
       .receive(input, connection)
       .map((effect) => (effect.kind === 'start' ? effect.operation : effect))
 
-  return { machine, run }
+  const makeOffer = () => {
+    run({ kind: 'negotiationNeeded' }, NEW)
+    run({ kind: 'offerSettled' }, withOwnOffer(NEW))
+  }
+
+  return { machine, run, makeOffer }
 }
 
 describe('the order of work', () => {
@@ -81,8 +88,9 @@ describe('colliding offers', () => {
   })
 
   it('excuse the failure of a candidate only until the next description', () => {
-    const { run } = openCall({ isPolite: false })
+    const { run, makeOffer } = openCall({ isPolite: false })
     const candidate = signal({ candidate: {} })
+    makeOffer()
     run(signal({ description: OFFER }), withOwnOffer(NEW))
     expect(run(candidate, withOwnOffer(NEW))).toMatchObject([{ mayFail: true }])
 
@@ -104,7 +112,8 @@ describe('colliding offers', () => {
   })
 
   it("are judged when the offer's turn comes, and not when it arrives", () => {
-    const { run } = openCall({ isPolite: false })
+    const { run, makeOffer } = openCall({ isPolite: false })
+    makeOffer()
     run(signal({ description: ANSWER }), withOwnOffer(NEW))
     run(signal({ description: OFFER }), withOwnOffer(NEW))
 
@@ -149,7 +158,34 @@ describe('repairs', () => {
 
   it('repeat an unanswered offer when the link returns', () => {
     const { run } = openCall({ isPolite: true })
-    expect(run({ kind: 'linkRestored' }, withOwnOffer(FAILED))).toEqual([{ kind: 'resendOffer' }])
+    expect(run({ kind: 'linkRestored' }, withOwnOffer(FAILED))).toEqual([RESEND])
+  })
+})
+
+describe('a repeated offer', () => {
+  it.each([true, false])('gets the same answer, even beside an offer of ours', (isPolite) => {
+    const { machine, run, makeOffer } = openCall({ isPolite })
+    const offer = signal({ description: OFFER, offerNumber: 5 })
+    run(offer, NEW)
+    run(FINISHED, CONNECTED)
+    makeOffer()
+
+    expect(run(offer, withOwnOffer(CONNECTED))).toEqual([RESEND])
+    expect(machine.withNumbers({ description: ANSWER })).toMatchObject({ offerNumber: 5 })
+    expect(machine.withNumbers({ description: OFFER })).toMatchObject({ offerNumber: 1 })
+  })
+
+  it('has its second answer ignored, which must not pass for that of the next offer', () => {
+    const { run, makeOffer } = openCall({ isPolite: false })
+    const answerTo = (offerNumber: number) => signal({ description: ANSWER, offerNumber })
+    makeOffer()
+    run(answerTo(1), withOwnOffer(NEW))
+    run(FINISHED, CONNECTED)
+    expect(run(answerTo(1), CONNECTED)).toEqual([])
+
+    makeOffer()
+    expect(run(answerTo(1), withOwnOffer(CONNECTED))).toEqual([])
+    expect(run(answerTo(2), withOwnOffer(CONNECTED))).toMatchObject([{ kind: 'acceptAnswer' }])
   })
 })
 
@@ -159,7 +195,7 @@ describe('the numbers of calls', () => {
     expect(machine.isSupersededBy({ from: 8 })).toBe(false)
 
     run(signal({}), NEW)
-    expect(machine.withCallNumbers({})).toEqual({ from: 3, to: 7 })
+    expect(machine.withNumbers({})).toEqual({ from: 3, to: 7 })
     expect(machine.isSupersededBy({ from: 7 })).toBe(false)
     expect(machine.isSupersededBy({ from: 8 })).toBe(true)
   })
@@ -168,6 +204,6 @@ describe('the numbers of calls', () => {
     const { machine, run } = openCall({ isPolite: true })
 
     expect(run(signal({ description: OFFER }, 2), NEW)).toEqual([{ kind: 'introduce' }])
-    expect(machine.withCallNumbers({})).toEqual({ from: 3 })
+    expect(machine.withNumbers({})).toEqual({ from: 3 })
   })
 })
