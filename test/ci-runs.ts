@@ -50,6 +50,7 @@ export const LANES = {
     'conformance --publint --types --bundlers 1',
     'examples --deploy 1',
     'project --tutorial',
+    'company --day',
   ),
 
   simulations: expand(

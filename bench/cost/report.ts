@@ -1,6 +1,6 @@
 // Turns measurements into the generated sections of docs/cost.md and of the pages that quote it.
 
-import { DAILY_ALLOWANCE, LEDGER_OBJECTS } from '../../protocol/core/edge/allowance/limits.ts'
+import { DAILY_ALLOWANCES, LEDGER_OBJECTS } from '../../protocol/core/edge/allowance/limits.ts'
 import { FREE_PLAN, type Usage } from '../../protocol/core/testing/ledger.ts'
 import { VISIT_SHARDS } from '../../protocol/features/admin/blacklist/visits.ts'
 import { SHARDS } from '../../protocol/features/users/shards.ts'
@@ -159,12 +159,12 @@ function summary(results: readonly Result[]): string {
 }
 
 /**
- * Returns the share of a user's daily rows or bytes that the scenario takes, whichever is larger.
+ * Returns the share of a guest's daily rows or bytes that the scenario takes, whichever is larger.
  */
 function allowanceUsed({ meters, units }: Result): string {
   const share = Math.max(
-    meters.chargedRows / DAILY_ALLOWANCE.rows,
-    meters.chargedBytes / DAILY_ALLOWANCE.bytes,
+    meters.chargedRows / DAILY_ALLOWANCES.address.rows,
+    meters.chargedBytes / DAILY_ALLOWANCES.address.bytes,
   )
 
   return `${roughly((100 * share * HOURS_PER_USER) / units)}%`
@@ -177,7 +177,7 @@ function dailyUsers(results: readonly Result[]): string {
     allowanceUsed(result),
     monthlyPrice(result),
   ])
-  const limits = [USERS_TITLE, EACH_MESSAGE.title, EACH_PING.title, "Of a user's allowance"]
+  const limits = [USERS_TITLE, EACH_MESSAGE.title, EACH_PING.title, "Of a guest's allowance"]
 
   return table(['Scenario', ...limits, PRICE_TITLE], rows)
 }
@@ -215,7 +215,7 @@ function formatHours(hours: number): string {
 
 function typingTime(result: Result, typists: number, scale = 1): string {
   const { chargedRows, units, openingRows = 0 } = result
-  const rowsEach = (scale * DAILY_ALLOWANCE.rows) / typists
+  const rowsEach = (scale * DAILY_ALLOWANCES.address.rows) / typists
 
   return formatHours((rowsEach - openingRows) / (chargedRows / units))
 }
@@ -224,13 +224,13 @@ function typingTable(result: Result): string {
   const { chargedRows, units, openingRows = 0 } = result
   const scale = 10
   const rows = [
-    ['One typist, or any number with logins', typingTime(result, 1)],
+    ['One typist, without logins', typingTime(result, 1)],
     [`A class of ${CLASS_SIZE} at one address, without logins`, typingTime(result, CLASS_SIZE)],
     [`The same, with \`ALLOWANCE_SCALE\` at ${scale}`, typingTime(result, CLASS_SIZE, scale)],
   ]
 
   return [
-    `A newcomer's first document is charged about ${roughly(openingRows)} rows, and an hour of typing ${roughly(chargedRows / units)}. An address or a user has ${format(DAILY_ALLOWANCE.rows)} a day.`,
+    `A newcomer's first document is charged about ${roughly(openingRows)} rows, and an hour of typing ${roughly(chargedRows / units)}. The guests at one address have ${format(DAILY_ALLOWANCES.address.rows)} a day, and a logged-in user ${format(DAILY_ALLOWANCES.user.rows)}.`,
     table(['Who types, each in their own document', "The day's allowance lasts"], rows),
   ].join('\n\n')
 }

@@ -16,27 +16,42 @@ export async function openTeamChat(waypost: Waypost, text: string) {
   const seen = await openPrivateDocument(waypost, 'seen', { listed: false }).ready
   const counts = seen.doc.getMap<number>('counts')
 
-  const openChannel = (parent: Parameters<typeof openFeed>[0], name: string, id = name) => {
-    return { parent, name, id, badge: openFeed(parent, name, { pageSize: 0 }) }
-  }
+  const channels = Array.from({ length: CHANNELS }, (_, at) => {
+    const name = `channel-${at}`
+    return { id: name, badge: openFeed(room, name, { pageSize: 0 }) }
+  })
 
-  // The conversations follow the room's channels in this list.
-  const channels = Array.from({ length: CHANNELS }, (_, at) => openChannel(room, `channel-${at}`))
-  const isNewConversation = ({ name, url }: ListedDocument) =>
-    name?.startsWith('dm/') && !channels.some(({ id }) => id === url)
+  // A conversation is open only while it is selected. The list has its unread count.
+  const conversations = new Map<string, ListedDocument>()
   watchDocuments(waypost, (documents) => {
-    for (const { url } of documents.filter(isNewConversation)) {
-      channels.push(openChannel(openPrivateDocument(waypost, url), 'messages', url))
+    for (const listed of documents.filter(({ name }) => name?.startsWith('dm/'))) {
+      conversations.set(listed.url, listed)
     }
   })
 
-  let selected = channels[0]!
-  let feed = await openFeed(selected.parent, selected.name).ready
+  const listIds = () => [...channels.map(({ id }) => id), ...conversations.keys()]
+
+  async function select(id: string) {
+    const shared = conversations.has(id) ? openPrivateDocument(waypost, id) : undefined
+    const feed = await (shared ? openFeed(shared, 'messages') : openFeed(room, id)).ready
+    return { id, feed, close: () => (shared ?? feed).close() }
+  }
+
+  let selected = await select('channel-0')
 
   function markRead() {
-    if (selected.badge.count > (counts.get(selected.id) ?? 0)) {
-      counts.set(selected.id, selected.badge.count)
+    if (selected.feed.count > (counts.get(selected.id) ?? 0)) {
+      counts.set(selected.id, selected.feed.count)
     }
+  }
+
+  /** The list knows only of other users' posts, so the user's own show in what has been read. */
+  function readCount(id: string): number {
+    const badge = channels.find((channel) => channel.id === id)?.badge.count
+    const shown = id === selected.id ? selected.feed.count : 0
+    const listed = conversations.get(id)?.newestPost?.number ?? 0
+
+    return badge ?? Math.max(listed, shown, counts.get(id) ?? 0)
   }
 
   document.addEventListener('visibilitychange', markRead)
@@ -46,16 +61,18 @@ export async function openTeamChat(waypost: Waypost, text: string) {
       const shared = openPrivateDocument(waypost, `dm/${userId}`)
       await shared.members.add({ userId }, 'write')
       shared.doc.getMap('setup').set('shared', true)
+      await shared.close()
     },
     /** Opens the next channel or conversation. */
     async moveOn() {
       markRead()
-      await feed.close()
-      selected = channels[(channels.indexOf(selected) + 1) % channels.length]!
-      feed = await openFeed(selected.parent, selected.name).ready
+      await selected.close()
+
+      const ids = listIds()
+      selected = await select(ids[(ids.indexOf(selected.id) + 1) % ids.length]!)
     },
     /** Resolves to the id of the channel, and the number of the post there. */
-    post: async () => [selected.id, (await feed.post({ text })).number] as const,
-    readCounts: () => channels.map(({ id, badge }) => [id, badge.count] as const),
+    post: async () => [selected.id, (await selected.feed.post({ text })).number] as const,
+    readCounts: () => listIds().map((id) => [id, readCount(id)] as const),
   }
 }

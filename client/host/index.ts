@@ -69,6 +69,7 @@ export {
 } from '../core/base/options.ts'
 export { setProgressDeadline, within } from '../core/base/within.ts'
 export { keepTrying } from '../core/base/keep-trying.ts'
+export { waitOutRateLimit } from '../core/base/rate-limit.ts'
 export { asLoadError, loadCode, withDownloadTimeout } from '../core/base/lazy-code.ts'
 export { oncePer } from '../core/base/once-per.ts'
 

@@ -212,8 +212,9 @@ export const IN_SEQUENCES = table(
 const remoteDeviceCodec = t.record({
   address: text,
   accessKey,
-  /** True once we have written to the device. Such a record is never evicted to make room. */
+  /** True once we have written to the device. Such a record is evicted only if long unused. */
   isContact: t.flag,
+  updatedAtMs: t.u48,
   /** Changes if the device loses its mailbox. Undefined until a list of devices has named it. */
   mailboxTag: optionalText,
   /** When the device was first missing from its identity's list. */

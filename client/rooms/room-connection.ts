@@ -565,9 +565,9 @@ export class RoomConnection {
       for (const member of this.members) {
         this.appRoom?.onEvent({ kind: 'reachChanged', member })
       }
-
-      this.appRoom?.shared.setFailure(this.#errorFor('unreachable'))
     }
+
+    this.appRoom?.shared.setFailure(this.#errorFor('unreachable'))
   }
 
   #setState(state: HandleState, error?: WaypostError): void {

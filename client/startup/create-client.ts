@@ -94,7 +94,7 @@ async function startOnce(client: Client): Promise<Client> {
 
   // The login's request travels while everything else goes on.
   if (options.auth) {
-    client.loginRequest = sendFirstRequestOfPage(options.auth, options)
+    client.loginRequest = sendFirstRequestOfPage(options.auth, options, client.rooms)
   }
 
   // A document that the application opens right away can show its stored copy before the client
@@ -115,7 +115,7 @@ async function startOnce(client: Client): Promise<Client> {
 
   // The login adds the user's `network`, `identity` and `token` to the options, and then has us
   // continue.
-  return startWithLogin(options, client.loginRequest, (userOptions, login) =>
+  return startWithLogin(options, client, (userOptions, login) =>
     openClient(startup, userOptions, login),
   )
 }
@@ -159,7 +159,7 @@ async function openClient(
 
   // A login session provides its own network and tokens.
   const { network } = login ?? settings
-  const tokens = login ?? createTokens?.()
+  const tokens = login?.tokens ?? createTokens?.()
   const connectAgain = (overrides: object) =>
     startSecondClient(client, { ...options, ...overrides })
   const parts = await openParts(

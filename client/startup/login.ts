@@ -2,7 +2,7 @@
 // is logged in, and opens that user's identity on this device. If the handler cannot be reached, it
 // opens the identity of the device's last user. It then keeps the client in step with the login.
 
-import { matches, RIGHTS } from '../../protocol/core/access/access.ts'
+import { DOCUMENT_SCOPE, matches, RIGHTS } from '../../protocol/core/access/access.ts'
 import type { LoginGrant } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
@@ -28,6 +28,7 @@ import {
   sendFirstRequest,
 } from '../core/login/login-request.ts'
 import { LoginSession, requireSecret, signedOutError } from '../core/login/login-session.ts'
+import { findToken } from '../core/login/login-tokens.ts'
 import type { Client } from '../runtime/client.ts'
 
 interface LoginOptions extends ClientOptions {
@@ -41,10 +42,10 @@ interface LoginOptions extends ClientOptions {
  */
 type OpenClient = (options: ClientOptions, login: LoginSession) => Promise<Client>
 
-/** `sentRequest` is the first request to the handler, if the caller has already sent it. */
+/** `loginRequest` is the first request to the handler, if the caller has already sent it. */
 export async function startWithLogin(
   loginOptions: LoginOptions,
-  sentRequest: FirstRequest | undefined,
+  { loginRequest, rooms }: Pick<Client, 'loginRequest' | 'rooms'>,
   open: OpenClient,
 ): Promise<Client> {
   checkLoginOptions(loginOptions)
@@ -60,7 +61,7 @@ export async function startWithLogin(
 
   // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
-  const request = sentRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get())
+  const request = loginRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get(), rooms)
   const { user, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
   const { network, userId } = user
   if (userId !== (expectedUserId ?? userId)) {
@@ -93,7 +94,8 @@ export async function startWithLogin(
 
   // Open the client, and make sure that its identity is the one that the server knows.
   const identity = { name: location.name, secret, ...(directory !== undefined && { directory }) }
-  const token = () => requestToken(session)
+  const token = (room?: string, document?: string) =>
+    requestToken(session, document === undefined ? room : DOCUMENT_SCOPE + document)
   const client = await open({ ...clientOptions, network, identity, token }, session).catch(
     (error) => {
       const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
@@ -119,9 +121,9 @@ export async function startWithLogin(
  * Gets a token from the handler, for the option `token`. Only the second client that
  * `replaceIdentity()` connects uses that option. The first one gets its tokens from the session.
  */
-async function requestToken(session: LoginSession): Promise<string> {
-  const grant = await session.request({ action: 'connect' })
-  return grant.token
+async function requestToken(session: LoginSession, scope: string | undefined): Promise<string> {
+  const grant = await session.request({ action: 'connect', scopes: scope ? [scope] : [] })
+  return findToken(grant, scope) ?? grant.token
 }
 
 /** Returns false if there is no grant yet, or if the server knows no identity for the user. */
@@ -203,7 +205,7 @@ function followLogin(client: Client, session: LoginSession, lastUser: LastUser):
 
   // Another tab has seen a different login, so we check ours instead of waiting for the next token.
   const stopWatching = lastUser.watch(() => {
-    session.refresh().catch(failures.reporter('checking the login'))
+    session.tokens.refresh().catch(failures.reporter('checking the login'))
   })
 
   client.api.signal.addEventListener('abort', () => {
@@ -301,7 +303,7 @@ function followAccess(client: Client, session: LoginSession): void {
     // The edge admits nobody to a room without this right, not even to a waiting room.
     const mayJoin = matches(session.grant?.rights, 'join')
 
-    if (!session.hasRefusals || !mayJoin) {
+    if (!session.tokens.hasRefusals || !mayJoin) {
       stay?.abort()
     } else if (stay === undefined || stay.signal.aborted) {
       stay = new AbortController()
@@ -309,13 +311,14 @@ function followAccess(client: Client, session: LoginSession): void {
     }
   }
 
-  session.setRefusalListener(enterOrLeaveWaitingRoom)
+  session.tokens.onRefusal = enterOrLeaveWaitingRoom
   enterOrLeaveWaitingRoom() // A request may have been refused already.
+  edges.events.add('accessInDoubt', () => session.tokens.recheckRefusals())
 
   session.addGrantListener((grant) => {
     // Only what was refused counts. Each retry fetches a grant, so if any new name counted, a
     // handler whose lists keep changing would make the application retry without end.
-    const isReadmitted = session.dropRefusalsCoveredBy(grant)
+    const isReadmitted = session.tokens.dropRefusalsAllowedBy(grant)
     const hasNewRight = previousGrant !== undefined && addsRight(grant, previousGrant)
     previousGrant = grant
 

@@ -62,7 +62,6 @@ export interface TokenQuestion {
   readonly network: string
   readonly object: ObjectAddress
   readonly tokenInfo: TokenInfo
-  readonly payer: Payer
 }
 
 export interface BanNotice {

@@ -5,6 +5,7 @@
 import {
   Account,
   type AccountState,
+  accountName,
   type Cost,
   type Draw,
   type Refill,
@@ -31,7 +32,9 @@ export class StoredLedger implements LedgerService {
   }
 
   drawForUpload(payer: PackedAccount, remaining: Cost, cost: Cost | undefined): Promise<Draw> {
-    return this.#update(payer, (account) => account.drawForUpload(remaining, cost))
+    return this.#update(payer, (account) =>
+      account.drawForUpload(remaining, cost, splitAccount(payer)),
+    )
   }
 
   refillReserve(payer: PackedAccount, refill: Refill): Promise<void> {
@@ -49,7 +52,7 @@ export class StoredLedger implements LedgerService {
       await deleteEverything(this.#storage)
     }
 
-    const key = ACCOUNT_PREFIX + splitAccount(payer).accountId
+    const key = ACCOUNT_PREFIX + accountName(splitAccount(payer))
     const account = new Account(kv.get(key), this.#scale, nowMs)
     const stateBefore = account.state
 

@@ -73,8 +73,8 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
     }
 
     const { server, client } = await this.acceptSocket(this.#connections.createTags(request, join))
-    const code = this.#dispatchJoin(join, server, request)
-    if (code === undefined) {
+    const machineRefusal = this.#dispatchJoin(join, server, request)
+    if (machineRefusal === undefined) {
       return request.respondWith(client)
     }
 
@@ -82,19 +82,19 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
     // sent anything (workerd 1.20261208.1). So we end that one here, and refuse on another.
     client.accept()
     client.close()
-    return request.refuse({ code, retryAfterMs: 0 })
+    return request.refuse(machineRefusal)
   }
 
-  /** The machine answers a join with `accept`, or with `refuseJoin`, whose code we return. */
+  /** The machine answers a join with `accept`, or with `refuseJoin`, whose refusal we return. */
   #dispatchJoin(join: JoinFrame, socket: WebSocket, request: SocketRequest) {
     const source = this.#connections.getIpAllowance(request)
-    let refusal: Refusal['code'] | undefined
+    let refusal: Refusal | undefined
 
     this.#run({ kind: 'join', join, source }, (effect, nowMs) => {
       if (effect.kind === 'accept') {
         this.#addMember(effect.member, socket, request)
       } else if (effect.kind === 'refuseJoin') {
-        refusal = effect.code
+        refusal = { ...effect, retryAfterMs: 0 }
       } else {
         this.#perform(effect, nowMs)
       }

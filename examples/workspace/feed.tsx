@@ -8,7 +8,7 @@ import { Avatar, Empty, Icon, Problem, timeOf } from './components.tsx'
 import { Composer, Photo } from './posts.tsx'
 import { person } from './team.ts'
 
-const FEED = 'messages'
+export const FEED = 'messages'
 
 type Parent = Room | SharedDocument | undefined
 
@@ -88,12 +88,20 @@ function Message({ post, onDelete }: { post: Post; onDelete(): void }) {
   )
 }
 
+interface UnreadProps {
+  /** It is needed only while the feed is open. */
+  parent: Parent
+  id: string
+  /** The number of the feed's newest post. */
+  count: number
+  isOpen: boolean
+}
+
 /**
  * Shows the number of unread messages without downloading them. A private document has the count
  * that the user has last seen under `id`. We save it when they leave the feed or the page.
  */
-export function Unread({ parent, id, isOpen }: { parent: Parent; id: string; isOpen: boolean }) {
-  const feed = useFeed(parent, FEED, { pageSize: 0 })
+export function Unread({ parent, id, count, isOpen }: UnreadProps) {
   const seen = usePrivateDocument('seen', { listed: false, suspend: false })
   const counts = seen?.state === 'loading' ? undefined : seen?.doc.getMap<number>('counts')
   const seenCount = useContent(seen, () => counts?.get(id)) ?? 0
@@ -102,12 +110,12 @@ export function Unread({ parent, id, isOpen }: { parent: Parent; id: string; isO
   const shown = useFeed(parent, isOpen ? FEED : undefined)
 
   useEffect(() => {
-    if (shown === undefined || feed === undefined || counts === undefined) {
+    if (shown === undefined || counts === undefined) {
       return
     }
 
     const markRead = () => {
-      if (feed.state !== 'closed' && shown.count > (counts.get(id) ?? 0)) {
+      if (seen?.state !== 'closed' && shown.count > (counts.get(id) ?? 0)) {
         counts.set(id, shown.count)
       }
     }
@@ -117,8 +125,8 @@ export function Unread({ parent, id, isOpen }: { parent: Parent; id: string; isO
       document.removeEventListener('visibilitychange', markRead)
       markRead()
     }
-  }, [shown, feed, counts, id])
+  }, [shown, seen, counts, id])
 
-  const unread = feed && counts && !isOpen ? feed.count - seenCount : 0
+  const unread = counts && !isOpen ? count - seenCount : 0
   return unread > 0 && <span className="badge">{unread} new</span>
 }

@@ -15,6 +15,8 @@ export interface Conversation {
   readonly target: string
   /** Its document. This is undefined until one of the two has started the conversation. */
   readonly nameOrUrl: string | undefined
+  /** What the list of documents says about it, which is enough for its unread count. */
+  readonly listed: ListedDocument | undefined
 }
 
 const nameFor = (recipient: string) => `dm/${recipient}`
@@ -31,8 +33,10 @@ export function listConversations(
       ({ name, sharedBy }) => sharedBy === userId && name === nameFor(me),
     )
 
-    const first = { userId, target: userId, nameOrUrl: ours?.name ?? theirs?.url }
-    return ours && theirs ? [first, { userId, target: theirs.id, nameOrUrl: theirs.url }] : [first]
+    const nameOrUrl = ours?.name ?? theirs?.url
+    const first = { userId, target: userId, nameOrUrl, listed: ours ?? theirs }
+    const second = theirs && { userId, target: theirs.id, nameOrUrl: theirs.url, listed: theirs }
+    return ours && second ? [first, second] : [first]
   })
 }
 

@@ -2,10 +2,17 @@
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room } from 'waypost'
 import type { ListedDocument } from 'waypost/documents'
-import { type HookError, usePeople, usePrivateDocument, useValue, useWaypost } from 'waypost/react'
+import {
+  type HookError,
+  useFeed,
+  usePeople,
+  usePrivateDocument,
+  useValue,
+  useWaypost,
+} from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
-import { Unread } from './feed.tsx'
+import { FEED, Unread } from './feed.tsx'
 import type { Conversation } from './messages.tsx'
 import { person } from './team.ts'
 
@@ -59,7 +66,7 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
       </header>
       <nav aria-label="Workspace">
         {link('Board', 'board')}
-        {link('Team chat', 'chat', '', <Unread parent={room} id="team" isOpen={view === 'chat'} />)}
+        {link('Team chat', 'chat', '', <UnreadChat room={room} isOpen={view === 'chat'} />)}
         {link('Files', 'files', '', offers > 0 && <span className="badge">{offers} new</span>)}
         {link('Your devices', 'devices')}
         <DocumentLinks {...documents} link={link} onCreated={() => setMenuOpen(false)} />
@@ -69,12 +76,7 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
             <Teammate room={room} userId={each.userId} />,
             'messages',
             each.target,
-            each.nameOrUrl && (
-              <UnreadMessages
-                nameOrUrl={each.nameOrUrl}
-                isOpen={view === 'messages' && target === each.target}
-              />
-            ),
+            <UnreadMessages {...each} isOpen={view === 'messages' && target === each.target} />,
           ),
         )}
         <Account me={me} />
@@ -83,9 +85,17 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
   )
 }
 
-function UnreadMessages({ nameOrUrl, isOpen }: { nameOrUrl: string; isOpen: boolean }) {
-  const shared = usePrivateDocument(nameOrUrl, { suspend: false })
-  return shared?.id && <Unread parent={shared} id={shared.id} isOpen={isOpen} />
+function UnreadChat({ room, isOpen }: { room: Room; isOpen: boolean }) {
+  const feed = useFeed(room, FEED, { pageSize: 0 })
+  return <Unread parent={room} id="team" count={feed?.count ?? 0} isOpen={isOpen} />
+}
+
+/** Only the conversation that the user is looking at is open, so any number take two sockets. */
+function UnreadMessages({ nameOrUrl, listed, isOpen }: Conversation & { isOpen: boolean }) {
+  const shared = usePrivateDocument(isOpen ? nameOrUrl : undefined, { suspend: false })
+  const count = listed?.newestPost?.number ?? 0
+
+  return listed && <Unread parent={shared} id={listed.id} count={count} isOpen={isOpen} />
 }
 
 function Account({ me }: { me: string }) {

@@ -30,10 +30,15 @@ export const MAIL_PREDECESSORS_MAX = 16
 export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 /**
  * Maximum number of peers with stored sessions. Each peer takes a few KiB. At the limit, the client
- * evicts a peer that it has never written to. If it has written to all of them, it drops messages
- * from new peers as `too-much-held`.
+ * evicts a peer that it has never written to, or one that has long been unused. If there is none,
+ * it drops messages from new peers as `too-much-held`.
  */
 export const MAIL_PEERS_MAX = 4_096
+/**
+ * After this long without use, a contact's session can make way for another. By then no envelope of
+ * it is on its way. If the contact writes again, it is asked to resend in a new session.
+ */
+export const MAIL_CONTACT_UNUSED_MS = 90 * DAY_MS
 /**
  * An acknowledgement waits this long before it is mailed, so that one envelope covers a burst of
  * messages and their handling.

@@ -7,7 +7,8 @@ import type { Cost } from '../../protocol/core/edge/allowance/account.ts'
 import {
   PAYER_ACCOUNTS,
   type Payer,
-  withReserve,
+  packAccount,
+  withPurpose,
 } from '../../protocol/core/edge/allowance/payer.ts'
 import { Payments, type PaymentsHost } from '../../protocol/core/edge/allowance/payments.ts'
 import { addressToLimit, splitSubnet } from './client-address.ts'
@@ -25,8 +26,8 @@ const host: PaymentsHost = {
 }
 
 /**
- * Returns the account of the user, or else of the address, marked with whether this request may use
- * its reserve.
+ * Returns the account of the user, or else of the address, marked with the purpose of this
+ * request's writes.
  */
 export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const isLimitedUser = userId !== undefined && addressToLimit(c.req.raw, c.env) !== undefined
@@ -34,7 +35,11 @@ export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promis
 
   // If a user's device is stolen, the thief can use up the user's allowance. Requests that recover
   // from the theft may therefore also draw on a small reserve.
-  return c.get('mayUseReserve') ? withReserve(payer) : payer
+  if (c.get('mayUseReserve')) {
+    return withPurpose(payer, 'recovery')
+  }
+
+  return c.get('isAutomatic') ? withPurpose(payer, 'automatic') : payer
 }
 
 /**
@@ -74,8 +79,9 @@ function accountNameFor(address: string): string {
   return `payer at ${range} ${account}`
 }
 
-export function getUserPayer(c: EdgeContext, userId: string): Promise<number> {
-  return hashToPayer(c.env, `payer named ${c.get('network')}/${userId}`)
+export async function getUserPayer(c: EdgeContext, userId: string): Promise<number> {
+  const accountId = await hashToPayer(c.env, `payer named ${c.get('network')}/${userId}`)
+  return packAccount({ accountId, isUser: true, purpose: 'ordinary' })
 }
 
 /** The hash is keyed, so an attacker cannot choose a name that shares someone else's account. */

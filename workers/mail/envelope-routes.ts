@@ -26,6 +26,7 @@ import {
   getOwner,
   mailboxQuery,
   OWNER,
+  receiptQuery,
   refuseUnknownDevice,
   SENDER,
 } from './mailbox-objects.ts'
@@ -76,6 +77,7 @@ export const envelopeRoutes: Routes = {
     path,
     query: {
       ...mailboxQuery,
+      ...receiptQuery,
       listVersion: s.described(
         'Refuse the put if the devices have changed since this version of their list',
         v.optional(s.base64url),
@@ -99,7 +101,9 @@ export const envelopeRoutes: Routes = {
      */
     async handler(c) {
       const owner = getOwner(c)
-      const { device, listVersion } = c.req.valid('query')
+      const { device, listVersion, receipt } = c.req.valid('query')
+      c.set('isAutomatic', receipt !== undefined)
+
       const target = { device, listVersion }
       const batch = c.get('bodyBytes')
       const payer = await getPayer(c)
@@ -211,6 +215,7 @@ export const envelopeRoutes: Routes = {
       }
 
       if (c.req.valid('query').unreadable) {
+        c.set('isAutomatic', true)
         await getFirstMailbox(c, getOwner(c)).noteUnreadable(
           ids.map(toBase64url),
           await getPayer(c),

@@ -25,6 +25,14 @@ interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
 }
 
+/** The caller chooses the account with this, which gains it only the automatic allowance. */
+export const receiptQuery = {
+  receipt: s.described(
+    "Charge the caller's allowance for automatic writes",
+    v.optional(v.literal('1')),
+  ),
+}
+
 export const mailboxQuery = {
   network: s.network,
   device: s.described("One of the owner's devices. Default: the first", v.optional(s.peerId)),

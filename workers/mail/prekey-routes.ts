@@ -35,6 +35,7 @@ import {
   type MailboxStub,
   mailboxQuery,
   OWNER,
+  receiptQuery,
   refuseUnknownDevice,
   SENDER,
 } from './mailbox-objects.ts'
@@ -53,6 +54,7 @@ const path = { id: s.peerId }
 const query = mailboxQuery
 const drawQuery = {
   ...query,
+  ...receiptQuery,
   challenge: s.described(
     'Return only a new challenge, without using up a prekey',
     v.optional(v.literal('only')),
@@ -129,6 +131,8 @@ export const prekeyRoutes: Routes = {
       const { hash, ring } = await admissionContext(c.env)
       const audience = await proofOfWorkAudience(c)
       const proofContext = { hash, ring, audience, mailbox: parsePeerId(getOwner(c)) }
+
+      c.set('isAutomatic', c.req.valid('query').receipt !== undefined)
 
       const wantsOnlyChallenge = c.req.valid('query').challenge === 'only'
       const drawn = wantsOnlyChallenge

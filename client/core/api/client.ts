@@ -49,9 +49,9 @@ export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends Omit
   /**
    * Joins a room, creating it if necessary. Each call returns its own `Handle`, at once.
    *
-   * The room keeps trying through outages, also if the page opens during one. It closes with the
-   * cause if it is refused for good, such as `not-allowed` if the token does not cover it, or
-   * `room-full`. Watch `room.state` to show that in your UI.
+   * The room keeps trying through outages, also if the page opens during one, and while its `error`
+   * is `room-full`. It closes with the cause if it is refused for good, such as `not-allowed` if
+   * the token does not cover it. Watch `room.state` to show that in your UI.
    *
    * @example
    * const room = waypost.room('lobby', { presence: { name: 'Ada' } })

@@ -17,7 +17,7 @@
 // Either way, a handle that becomes `closed` aborts its signal, runs its cleanups, gives its
 // pending calls a second to finish, and emits `state`.
 
-import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { asLimitError, interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.ts'
@@ -116,8 +116,8 @@ export class SharedResource<Events extends HandleEvents> {
   }
 
   /**
-   * Shows why an attempt to get ready has failed, or later that code does not load. A repeated
-   * failure is no change.
+   * Shows why an attempt to get ready has failed, or later that code does not load or a limit
+   * is reached. A repeated failure is no change.
    */
   setFailure(error: WaypostError): void {
     if (error.message === this.error?.message) {
@@ -126,7 +126,7 @@ export class SharedResource<Events extends HandleEvents> {
 
     if (!this.isReady) {
       this.setState('offline', error)
-    } else if (asLoadError(error)) {
+    } else if (asLoadError(error) ?? asLimitError(error)) {
       this.setState(this.state, error)
     }
   }

@@ -12,12 +12,11 @@
 // CORRECTION_MAX_MS.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isTemporaryError, type WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type Alarm, nowMs, setAlarm, wallClockMs, watchClock } from '../base/clock.ts'
 import type { Edge } from './edge.ts'
-import { isTemporaryError } from './socket-error.ts'
 
 /**
  * Minimum clock skew that we correct. A smaller skew cannot be measured reliably, because the edge

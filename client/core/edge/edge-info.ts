@@ -1,7 +1,7 @@
 // Finds out about an edge over HTTP: what it says about itself, and why a socket to it has failed.
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isTemporaryError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import {
   type AttemptInfo,
@@ -29,7 +29,6 @@ import {
   type RequestTarget,
   signalUntilClosed,
 } from './edge-client.ts'
-import { isTemporaryError } from './socket-error.ts'
 import type { TunnelTransport } from './tunnel.ts'
 
 // ---- the response to GET /v1/bootstrap ----------------------------------------------------------

@@ -9,7 +9,7 @@
 // 3. `onAccepted` records that the edge has welcomed the socket. From then on, we renew its lease
 //    whenever a closed edge asks us to.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isTemporaryError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
@@ -24,12 +24,7 @@ import {
 import { asLoadError, loadCode } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
-import {
-  errorForCloseCode,
-  errorForEndReason,
-  type FailedOutcome,
-  isTemporaryError,
-} from './socket-error.ts'
+import { errorForCloseCode, errorForEndReason, type FailedOutcome } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel.ts'
 
 export type EdgeSocketInput =

@@ -1,9 +1,18 @@
 // What can happen to a socket to the edge, and the errors that the application sees for that.
 
-import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import {
+  type ErrorCode,
+  isTemporaryError,
+  WaypostError,
+} from '../../../protocol/core/base/errors.ts'
 import { lookUpName } from '../../../protocol/core/base/formats/bytes.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
-import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  isDenial,
+  isOverQuota,
+  REFUSAL,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import type { EndReason } from '../../../protocol/rooms/client/machine.ts'
 
 export type SocketOutcome = 'accepted' | FailedOutcome
@@ -69,11 +78,6 @@ export function errorForEndReason(
     default:
       return genericError(reason, room, cause)
   }
-}
-
-/** True if a later attempt may succeed. */
-export function isTemporaryError(error: unknown): boolean {
-  return error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
 }
 
 function unreachableError(edge: URL, cause: unknown): WaypostError {
@@ -149,9 +153,9 @@ export function errorForCloseCode(
     return refusalError('not-allowed', explanation)
   }
 
-  if (refusal === 'quota') {
-    const nameAndExplanation = closeText.replace(' ', ': ')
-    return new WaypostError(refusal, nameAndExplanation)
+  const limit = isOverQuota(refusal) ? 'quota' : refusal
+  if (limit === 'quota' || limit === 'rate-limited' || limit === 'room-full') {
+    return refusalError(limit, explanation || `${url.origin} closed the connection: ${refusal}`)
   }
 
   // The refusals of a pass are named `pass-expired`, `pass-forged` and so on. Their explanation

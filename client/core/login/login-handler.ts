@@ -6,7 +6,8 @@ import type {
   LoginRefusal,
   LoginRequest,
 } from '../../../protocol/core/access/login.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { REVOCATION_TIMEOUT_MS } from '../../../protocol/core/access/revocation.ts'
+import { isTemporaryError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
 
@@ -25,15 +26,17 @@ export function checkAuth(auth: Auth): void {
 
 /**
  * Rejects with `not-allowed` if the server refuses or redirects the request, with `misconfigured`
- * if the edge refuses the server, and with `quota` or `edge-unreachable` after any other failure,
- * which callers take to be temporary.
+ * if the edge refuses the server, and with `rate-limited`, `quota` or `edge-unreachable` after any
+ * other failure, which callers take to be temporary.
  */
 export function callLoginHandler(
   auth: Auth,
   request: LoginRequest,
   callerSignal?: AbortSignal,
 ): Promise<LoginAnswer> {
-  return awaitAnswer(sendRequest(auth, request, callerSignal))
+  const changesKeys = request.action === 'replace' || request.action === 'sign-out-everywhere'
+  const timeoutMs = changesKeys ? REVOCATION_TIMEOUT_MS : undefined
+  return awaitAnswer(sendRequest(auth, request, callerSignal, timeoutMs))
 }
 
 /**
@@ -66,7 +69,7 @@ export async function awaitAnswer(request: SentRequest): Promise<LoginAnswer> {
  * An error that is not a `WaypostError`, such as the caller's reason for cancelling, is no refusal.
  */
 export function allowsOfflineStart(error: unknown): boolean {
-  return !(error instanceof WaypostError) || ['edge-unreachable', 'quota'].includes(error.code)
+  return !(error instanceof WaypostError) || isTemporaryError(error)
 }
 
 /**
@@ -94,6 +97,15 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
     // The body only adds detail, so the refusal counts even if we cannot read it.
     const refusal = await readJson(response, signal).catch(() => undefined)
     throw userRefusedError(refusal as Partial<LoginRefusal> | undefined)
+  }
+
+  if (status === 429) {
+    // Something in front of the handler may have sent this, with another body.
+    const body = await readJson(response, signal).catch(() => undefined)
+    const retryAfterMs = Number((body as { retryAfterMs?: unknown } | undefined)?.retryAfterMs)
+    throw new WaypostError('rate-limited', 'this login has asked the login handler too often', {
+      retryAfterMs: retryAfterMs || Number(response.headers.get('Retry-After')) * 1_000 || 1_000,
+    })
   }
 
   if (status >= 500) {

@@ -1,7 +1,7 @@
 // Sends a request to the login handler. This file is not loaded on demand, so that the first
 // request is under way while login-handler.ts, which reads the answers, is still downloading.
 
-import type { LoginRequest } from '../../../protocol/core/access/login.ts'
+import { type LoginRequest, SCOPES_PER_REQUEST_MAX } from '../../../protocol/core/access/login.ts'
 import type { ClientOptions } from '../api.ts'
 
 /** The handler's URL, or a function that calls the handler in place of `fetch`. */
@@ -25,7 +25,7 @@ export interface SentRequest {
 
 export function sendRequest(
   auth: Auth,
-  request: LoginRequest,
+  request: LoginRequest | Promise<LoginRequest>,
   callerSignal?: AbortSignal,
   timeoutMs = ANSWER_TIMEOUT_MS,
 ): SentRequest {
@@ -41,13 +41,15 @@ export function sendRequest(
   const init = {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify(request),
     redirect: 'manual' as const,
     signal,
   }
 
   // An async function turns an exception from `auth` into a rejection.
-  const send = async () => (typeof auth === 'string' ? fetch(auth, init) : auth(init))
+  const send = async () => {
+    const initWithBody = { ...init, body: JSON.stringify(await request) }
+    return typeof auth === 'string' ? fetch(auth, initWithBody) : auth(initWithBody)
+  }
   const response = send()
 
   // login-handler.ts may load only after the timeout, and an abort would destroy a body that has
@@ -63,11 +65,15 @@ export interface FirstRequest extends SentRequest {
   readonly previousUser: string | undefined
 }
 
+/** The rooms that the application has opened, by name. */
+export type OpenRooms = ReadonlyMap<string, unknown>
+
 /** Asks who is logged in. */
 export function sendFirstRequest(
   auth: Auth,
   { userId, secret, replace, signal: callerSignal }: ClientOptions,
   lastUser: string | undefined,
+  rooms: OpenRooms,
 ): FirstRequest {
   // If the application expects another user, the last one is a stranger to this client.
   const isExpected = userId === undefined || lastUser?.slice(lastUser.indexOf('/') + 1) === userId
@@ -82,10 +88,14 @@ export function sendFirstRequest(
   const wantsSecret = isNewDevice && !hasOwnSecret && !isReplacingIdentity
   const timeoutMs = isNewDevice ? ANSWER_TIMEOUT_MS : OFFLINE_AFTER_MS
 
-  return {
-    ...sendRequest(auth, { action: 'connect', wantsSecret }, callerSignal, timeoutMs),
-    previousUser,
-  }
+  // An application usually opens its first rooms just after creating the client. We let it finish,
+  // because a user with many rooms would otherwise need a second request for their tokens.
+  const request = Promise.resolve().then((): LoginRequest => {
+    const scopes = [...rooms.keys()].slice(0, SCOPES_PER_REQUEST_MAX)
+    return { action: 'connect', wantsSecret, scopes }
+  })
+
+  return { ...sendRequest(auth, request, callerSignal, timeoutMs), previousUser }
 }
 
 /**
@@ -95,6 +105,7 @@ export function sendFirstRequest(
 export function sendFirstRequestOfPage(
   auth: Auth,
   options: ClientOptions,
+  rooms: OpenRooms,
 ): FirstRequest | undefined {
   const storage = pageStorage()
   if (!storage) {
@@ -102,7 +113,7 @@ export function sendFirstRequestOfPage(
   }
 
   const previousUser = storage.getItem(lastUserKey(auth)) ?? undefined
-  return sendFirstRequest(auth, options, previousUser)
+  return sendFirstRequest(auth, options, previousUser, rooms)
 }
 
 /** A browser that denies access to `localStorage` throws, or has null in its place. */

@@ -1,35 +1,21 @@
 // The login of a client that was created with `auth`. It keeps the login handler's latest grant,
-// supplies the client's tokens from it, notices when the login ends, and signs the user out.
-// startup/login.ts creates it.
+// notices when the login ends, and signs the user out. startup/login.ts creates it.
 //
 // A grant has the time at which the login began. That time identifies the login, so a handler that
 // leaves it out cannot end logins.
 
-import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
 import {
   type LoginGrant,
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isReservedName } from '../../../protocol/core/base/names.ts'
-import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
-import { leaseClockMs } from '../base/clock.ts'
-import type { TokenProvider } from '../edge/edge-client.ts'
-import { toPassSuffix } from '../edge/tokens.ts'
+import { waitOutRateLimit } from '../base/rate-limit.ts'
 import type { Login, NextSecrets } from '../identity/open-identity.ts'
 import { formatUser, type NetworkUser } from './identity-name.ts'
 import { callLoginHandler, checkAuth, type LoginAnswer } from './login-handler.ts'
 import type { Auth } from './login-request.ts'
-
-/**
- * For how long new sockets reuse a token. It is less than five minutes, because the edge refuses an
- * older token when it registers a device for a user.
- */
-const TOKEN_REUSE_MS = 4 * MINUTE_MS
-
-/** How many refused names we remember. Access to any further ones returns without an event. */
-const REFUSED_NAMES_MAX = 1_000
+import { LoginTokens } from './login-tokens.ts'
 
 interface SessionOptions {
   readonly auth: Auth
@@ -40,7 +26,7 @@ interface SessionOptions {
   readonly grant: LoginGrant | undefined
 }
 
-export class LoginSession implements Login, TokenProvider {
+export class LoginSession implements Login {
   readonly network: string
   readonly userId: string
   readonly hasServerSecret: boolean
@@ -56,20 +42,8 @@ export class LoginSession implements Login, TokenProvider {
   readonly #closing = new AbortController()
 
   #grant: LoginGrant | undefined
-  #grantedAtMs = 0
   readonly #grantListeners: ((grant: LoginGrant) => void)[] = []
-  #renewal: Promise<LoginGrant> | undefined
-  /** Why the last renewal failed. Cleared by the next grant. */
-  #renewalError: WaypostError | undefined
-
-  /**
-   * The sockets that have asked for a token before. One that asks again may have been refused with
-   * the current token, so it gets a new one.
-   */
-  readonly #seenSockets = new WeakSet<object>()
-  /** The rooms and documents that the client has needed, and that no grant has covered since. */
-  readonly #refusedNames = new Set<string>()
-  #onRefusal: (() => void) | undefined
+  readonly tokens: LoginTokens = new LoginTokens(this)
 
   constructor({ auth, user, hasServerSecret, grant }: SessionOptions) {
     this.network = user.network
@@ -97,7 +71,8 @@ export class LoginSession implements Login, TokenProvider {
   /** Resolves to the handler's answer as it is, and changes nothing here. */
   #callHandler(request: LoginRequest, signal?: AbortSignal): Promise<LoginAnswer> {
     const { network, userId } = this
-    return callLoginHandler(this.#auth, { ...request, network, userId }, signal)
+    const call = () => callLoginHandler(this.#auth, { ...request, network, userId }, signal)
+    return waitOutRateLimit(call, signal)
   }
 
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
@@ -124,14 +99,6 @@ export class LoginSession implements Login, TokenProvider {
     return answer
   }
 
-  /** Requests a grant with a new token. Callers that need one at the same time share a request. */
-  #renew(): Promise<LoginGrant> {
-    this.#renewal ??= this.#requestRenewal().finally(() => {
-      this.#renewal = undefined
-    })
-    return this.#renewal
-  }
-
   /** Makes the client close, unless a sign-out is going to do that. */
   #reportLoginEnd(error: WaypostError): void {
     if (!this.isSigningOut) {
@@ -139,23 +106,21 @@ export class LoginSession implements Login, TokenProvider {
     }
   }
 
-  async #requestRenewal(): Promise<LoginGrant> {
+  /** Resolves to a grant with new tokens, for a client that is running. */
+  async renew(scopes?: readonly string[]): Promise<LoginGrant> {
     try {
-      return await this.request({ action: 'connect' }, this.#closing.signal)
+      return await this.request({ action: 'connect', scopes }, this.#closing.signal)
     } catch (error) {
-      // While TOKEN_SECRET is being replaced, the server and the edge briefly disagree. A client
-      // that is already running must outlast that, so it treats the error as an outage.
       const cause = error as WaypostError
-      this.#renewalError =
-        cause.code === 'misconfigured'
-          ? new WaypostError('edge-unreachable', cause.message, { cause, hint: cause.hint })
-          : cause
-
-      if (this.#renewalError.code === 'not-allowed') {
-        this.#reportLoginEnd(this.#renewalError)
+      if (cause.code === 'not-allowed') {
+        this.#reportLoginEnd(cause)
       }
 
-      throw this.#renewalError
+      // While TOKEN_SECRET is being replaced, the server and the edge briefly disagree. A client
+      // that is already running must outlast that, so it treats the error as an outage.
+      throw cause.code === 'misconfigured'
+        ? new WaypostError('edge-unreachable', cause.message, { cause, hint: cause.hint })
+        : cause
     }
   }
 
@@ -167,93 +132,15 @@ export class LoginSession implements Login, TokenProvider {
   /** Keeps the grant without its secrets, so that they do not stay in memory. */
   #store({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
     this.#grant = grant
-    this.#grantedAtMs = leaseClockMs()
-    this.#renewalError = undefined
+    this.tokens.store(grant)
 
     for (const listener of this.#grantListeners) {
       listener(grant)
     }
   }
 
-  // ---- tokens -----------------------------------------------------------------------------------
-  //
-  // One token covers everything that the user may do, so all sockets and requests share it. We ask
-  // the handler again when the edge has refused the token, or when a new socket needs a room that
-  // the grant does not list.
-
-  get hasRefusals(): boolean {
-    return this.#refusedNames.size > 0
-  }
-
-  /** The listener is called whenever even a new grant lacks a room or a document that we need. */
-  setRefusalListener(listener: () => void): void {
-    this.#onRefusal = listener
-  }
-
-  /** Returns true if the grant covers something that was refused before. */
-  dropRefusalsCoveredBy(grant: LoginGrant): boolean {
-    const coveredNames = [...this.#refusedNames].filter((name) => covers(grant, name))
-    for (const name of coveredNames) {
-      this.#refusedNames.delete(name)
-    }
-
-    return coveredNames.length > 0
-  }
-
-  /** Resolves to the latest token, in the form in which it is sent to the edge. */
-  async latest(): Promise<string> {
-    const { token } = this.#grant ?? (await this.#renew())
-    return toPassSuffix(token)
-  }
-
-  /**
-   * Resolves to a new token, unless this is a socket's first attempt and the latest one will do.
-   */
-  async refresh(roomOrDocument?: string, socketKey?: object): Promise<string> {
-    const isFirstAttempt = socketKey !== undefined && !this.#seenSockets.has(socketKey)
-    if (socketKey !== undefined) {
-      this.#seenSockets.add(socketKey)
-    }
-
-    const mayReuseToken = isFirstAttempt && this.#isRecentAndCovers(roomOrDocument)
-    if (!mayReuseToken) {
-      const grant = await this.#renew()
-      if (roomOrDocument !== undefined && !covers(grant, roomOrDocument)) {
-        this.#recordRefusal(roomOrDocument)
-      }
-    }
-
-    return this.latest()
-  }
-
-  /** Returns the reason why no token can be obtained at the moment, if there is one. */
-  problem(): WaypostError | undefined {
-    const isWaiting = this.#renewal !== undefined && this.#renewalError === undefined
-    return isWaiting
-      ? new WaypostError('edge-unreachable', 'the login handler has not answered', {
-          hint: 'Check the route that `auth` names.',
-        })
-      : this.#renewalError
-  }
-
-  /** There is nothing to forget: once the handler has denied us a token, the client closes. */
-  forgetDenials(): void {}
-
   close(): void {
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
-  }
-
-  #recordRefusal(name: string): void {
-    if (this.#refusedNames.size < REFUSED_NAMES_MAX) {
-      this.#refusedNames.add(name)
-    }
-
-    this.#onRefusal?.()
-  }
-
-  #isRecentAndCovers(name: string | undefined): boolean {
-    const isRecent = leaseClockMs() - this.#grantedAtMs <= TOKEN_REUSE_MS
-    return this.#grant !== undefined && isRecent && covers(this.#grant, name)
   }
 
   // ---- what the user can do ---------------------------------------------------------------------
@@ -277,7 +164,7 @@ export class LoginSession implements Login, TokenProvider {
 
   /** Rejects unless the handler can end logins. `action` describes what depends on that. */
   async assertRevocable(action: string): Promise<void> {
-    const { loggedInAtMs } = this.grant ?? (await this.#renew())
+    const { loggedInAtMs } = this.grant ?? (await this.renew())
     if (loggedInAtMs === undefined) {
       const problem = `${action} would not hold, because this application's logins cannot be ended`
       throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
@@ -402,16 +289,6 @@ function explainIfUnreachable(cause: WaypostError): never {
 
   const problem = `could not sign out, because ${cause.message}`
   throw new WaypostError(cause.code, problem, { cause, hint: cause.hint ?? 'Try again online.' })
-}
-
-function covers(grant: LoginGrant, name: string | undefined): boolean {
-  const document = parseDocumentScope(name)
-  if (document !== undefined) {
-    return matches(grant.documents, document)
-  }
-
-  // Rooms with reserved names belong to features, and need not be listed in the grant.
-  return name === undefined || isReservedName(name) || matches(grant.rooms, name)
 }
 
 export function signedOutError(cause?: WaypostError): WaypostError {

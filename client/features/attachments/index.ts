@@ -105,7 +105,7 @@ export async function attachFile(
     // The caller's own timeout ends the whole call. The default one means that the upload stalled.
     const { code } = error as WaypostError
     const hasStalled = code === 'timeout' && options.timeoutMs === undefined
-    const isOutage = code === 'edge-unreachable' || hasStalled
+    const isOutage = code === 'edge-unreachable' || code === 'rate-limited' || hasStalled
     if (!canQueue || !isOutage) {
       throw error
     }

@@ -174,7 +174,7 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
       errorAnswerCount += 1
 
       // Temporary errors, such as that of an overloaded edge, have the same code as an outage.
-      const isTemporary = error.code === 'edge-unreachable'
+      const isTemporary = error.code === 'edge-unreachable' || error.code === 'rate-limited'
       if (!isTemporary || errorAnswerCount >= ERROR_ANSWERS_MAX) {
         throw error
       }
@@ -274,7 +274,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Send
   } catch (error) {
     signal.throwIfAborted()
 
-    const isOutage = hasErrorCode(error, 'edge-unreachable')
+    const isOutage = hasErrorCode(error, 'edge-unreachable') || hasErrorCode(error, 'rate-limited')
     if (!isOutage) {
       throw error
     }

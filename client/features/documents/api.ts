@@ -345,6 +345,11 @@ export interface ListedDocument {
   readonly bytes: number
   /** Undefined for a shared document that this identity has not opened yet. */
   readonly openedAt: Date | undefined
+  /**
+   * The newest post that another user has made in this document's feeds. It follows them without
+   * opening the document, if that is a private one with at most ten members.
+   */
+  readonly newestPost?: { readonly feed: string; readonly number: number; readonly postedAt: Date }
   /** When one of the user's devices learned of the deletion. Set only in a list of deleted ones. */
   readonly deletedAt?: Date
 }

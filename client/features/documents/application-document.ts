@@ -15,7 +15,7 @@
 // 2. The resource ends, normally when the application has called `close()` on the last handle.
 //    Nothing is saved after that, and a later edit is reported as an uncaught error.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { asLimitError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
@@ -273,7 +273,8 @@ export class ApplicationDocument {
 
   #findReplicaError({ status, error, connectionError }: Replica): WaypostError | undefined {
     if (this.resource.isReady || (this.engine && (this.local.hadContent || status.hasEnded))) {
-      return error ?? (status.hasEnded ? undefined : this.#findLoadError(connectionError))
+      const lasting = asLimitError(connectionError) ?? this.#findLoadError(connectionError)
+      return error ?? (status.hasEnded ? undefined : lasting)
     }
 
     // If the edge knows none of our keys, waiting for admission ends with a better error.

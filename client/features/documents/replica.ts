@@ -3,7 +3,7 @@
 // the calls that wait for its status. The application reaches a replica through its handles, while
 // the catalogue and the background sync use theirs directly.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { asLimitError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy, orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -58,8 +58,8 @@ export interface ReplicaOptions {
   /** Set if the application has opened the document. Otherwise nobody sees us there. */
   readonly presence?: DocumentPresence
 
-  /** Only a catalogue's socket has shares. Each connection starts by sending all of them again. */
-  readonly shares?: { onConnecting(): void; onShare(payload: Uint8Array): void }
+  /** Only a catalogue's socket has shares and notices. Each connection sends all of them again. */
+  readonly shares?: { onConnecting(): void; onFrame(frame: DocumentFrame): void }
 }
 
 interface WaitingCall {
@@ -253,8 +253,8 @@ export class Replica {
 
         if (['page', 'denied', 'checkpointWanted', 'swept'].includes(frame.kind)) {
           this.dispatch({ kind: 'frame', frame })
-        } else if (frame.kind === 'share' && shares !== undefined) {
-          shares.onShare(frame.payload)
+        } else if (frame.kind === 'share' || frame.kind === 'notices') {
+          shares?.onFrame(frame)
         } else if (frame.kind !== 'feedNews') {
           this.live.receive(frame)
         }
@@ -495,7 +495,7 @@ export class Replica {
   #toLimits(what: string, { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {}) {
     const timeoutError = () => {
       const cause = this.connectionError
-      if (cause?.code === 'quota') {
+      if (cause !== undefined && asLimitError(cause)) {
         return cause
       }
 

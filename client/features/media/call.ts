@@ -78,8 +78,11 @@ export class Call {
   /** Undefined until it has been created, and after closing. Answering an offer may replace it. */
   #connection: RTCPeerConnection | undefined
   #isClosed = false
+  readonly #onStateChange: () => void
 
-  constructor(endpoint: Endpoint, host: FeatureHost) {
+  /** `onStateChange` is called whenever `isConnected` may have changed. */
+  constructor(endpoint: Endpoint, host: FeatureHost, onStateChange: () => void) {
+    this.#onStateChange = onStateChange
     this.#endpoint = endpoint
     this.#host = host
     this.#streams = new CallStreams(endpoint, host, () => this.#blockageWatch.current)
@@ -103,7 +106,7 @@ export class Call {
       return { ...endpoint, state: 'blocked', reason: blockage.reason, problem: blockage.hint }
     }
 
-    return { ...endpoint, state: this.#isConnected ? 'connected' : 'connecting' }
+    return { ...endpoint, state: this.isConnected ? 'connected' : 'connecting' }
   }
 
   /** True if we send a track to the endpoint, or receive a stream from it. */
@@ -118,7 +121,7 @@ export class Call {
 
   /**
    * Sets the streams to send, with their current tracks. `receiverCount` is the total number of
-   * endpoints that we send to, which share our upload rate.
+   * endpoints that receive from us, which share our upload rate.
    */
   setStreams(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
     this.#streams.setOurStreams([...shared.values()].map(toListedStream))
@@ -168,7 +171,7 @@ export class Call {
 
   // ---- the RTCPeerConnection --------------------------------------------------------------------
 
-  get #isConnected(): boolean {
+  get isConnected(): boolean {
     return this.#connection?.connectionState === 'connected'
   }
 
@@ -221,6 +224,7 @@ export class Call {
 
     this.#updateBlockageWatch()
     this.#dispatch({ kind: 'connectionStateChanged' })
+    this.#onStateChange()
   }
 
   // ---- the machine's effects --------------------------------------------------------------------
@@ -392,7 +396,7 @@ export class Call {
    * open after the last stream has been removed, but a call without streams is never reported.
    */
   #updateBlockageWatch(): void {
-    if (!this.#streams.hasStreams || this.#isConnected) {
+    if (!this.#streams.hasStreams || this.isConnected) {
       this.#blockageWatch.clear()
     } else if (this.#connection?.localDescription) {
       this.#blockageWatch.start()

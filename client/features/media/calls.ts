@@ -173,12 +173,11 @@ export class Calls {
   /** Gives each call the streams that are meant for its endpoint, and starts the missing calls. */
   #distributeStreams(): void {
     const receivers = this.#findReceivers()
-    // All receivers share our upload rate, so their number decides each call's video quality.
-    const receiverCount = receivers.size
+    const calls = [...receivers.values()].map(({ endpoint }) => this.#findOrStartCall(endpoint))
 
-    for (const { endpoint } of receivers.values()) {
-      this.#findOrStartCall(endpoint)
-    }
+    // The receivers share our upload rate, so their number decides each call's video quality. A
+    // member of the room who has not opened the call never connects, and takes nothing.
+    const receiverCount = Math.max(1, calls.filter(({ isConnected }) => isConnected).length)
 
     // A call for which we have no streams stays, because its endpoint may be sending to us.
     for (const [connectionId, call] of this.#calls) {
@@ -224,7 +223,9 @@ export class Calls {
   }
 
   #findOrStartCall(endpoint: Endpoint): Call {
-    const call = this.#calls.get(endpoint.connectionId) ?? new Call(endpoint, this.#host)
+    const call =
+      this.#calls.get(endpoint.connectionId) ??
+      new Call(endpoint, this.#host, () => this.#distributeStreams())
     this.#calls.set(endpoint.connectionId, call)
     return call
   }

@@ -10,7 +10,7 @@ const VIDEO_BITS_PER_SECOND_MIN = 150_000
 
 export interface OutgoingStreams {
   readonly streams: readonly MediaStream[]
-  /** How many endpoints we send to in all calls together, which decides the video's quality. */
+  /** How many endpoints receive from us in all calls together, which decides the video's quality. */
   readonly receiverCount: number
 }
 
@@ -144,9 +144,27 @@ async function replaceOrRemoveTracks(
       continue
     }
 
-    connection.removeTrack(sender)
+    removeSender(connection, sender)
     senders.delete(sender)
   }
+}
+
+/**
+ * A transceiver without a track would stay in every later offer, whereas the place of a stopped one
+ * is used again. One that also receives must stay, but only the first negotiation makes those.
+ */
+function removeSender(connection: RTCPeerConnection, sender: RTCRtpSender): void {
+  const transceiver = connection.getTransceivers().find((each) => each.sender === sender)
+  if (transceiver?.direction === 'sendonly') {
+    transceiver.stop()
+  } else {
+    connection.removeTrack(sender)
+  }
+}
+
+/** A canvas that shows text can say so with its `contentHint`. */
+function isScreen(track: MediaStreamTrack): boolean {
+  return 'displaySurface' in track.getSettings() || ['detail', 'text'].includes(track.contentHint)
 }
 
 /**
@@ -165,8 +183,10 @@ async function scaleVideo(sender: RTCRtpSender, receiverCount: number): Promise<
   }
 
   encoding.maxBitrate = Math.max(VIDEO_BITS_PER_SECOND_MIN, VIDEO_BITS_PER_SECOND / receiverCount)
-  // The factor applies to both width and height, so the pixels fall in step with the bitrate.
-  encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receiverCount))
+
+  // The factor applies to both width and height, so the pixels fall in step with the bitrate. A
+  // screen loses frames instead, because its text must stay readable.
+  encoding.scaleResolutionDownBy = isScreen(sender.track) ? 1 : Math.sqrt(receiverCount)
 
   try {
     await sender.setParameters(parameters)

@@ -168,7 +168,8 @@ const followDocuments: FollowList<ListedDocument> = async (waypost, show, signal
 
 /**
  * Lists the user's documents, including those that others have shared. The list is undefined while
- * it loads, and then stays up to date.
+ * it loads, and then stays up to date. Each call takes a socket, so call it once and pass the list
+ * on.
  *
  * @example
  * const [documents = []] = useDocuments()

@@ -4,28 +4,41 @@
 
 import { accessProblem, type RoomAccess } from '../../../protocol/core/access/access.ts'
 import {
+  covers,
   LOGIN_ACTIONS,
   type LoginFailure,
   type LoginGrant,
   type LoginRefusal,
   type LoginRequest,
   NEEDS_LOGIN_TIME,
+  SCOPES_PER_REQUEST_MAX,
 } from '../../../protocol/core/access/login.ts'
+import { REVOCATION_TIMEOUT_MS } from '../../../protocol/core/access/revocation.ts'
 import type { LoginClaims } from '../../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isRoomName } from '../../../protocol/core/base/names.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
-import { MINUTE_MS, SECOND_MS } from '../../../protocol/core/base/units.ts'
+import { KIB, MINUTE_MS, SECOND_MS } from '../../../protocol/core/base/units.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../../protocol/features/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../../core/login/create-token.ts'
+import {
+  decideScopes,
+  findShortLists,
+  type GivenLists,
+  givenAccessProblem,
+  type Lists,
+  narrowSharedLists,
+} from './access-lists.ts'
 import { addUsers } from './add-users.ts'
 import { isOutage, logProblem, type Transport } from './transport.ts'
 
-/** Who is logged in, and what that user may do. Omitting a list allows everything. */
-export interface LoginAccess
-  extends LoginClaims,
-    Pick<Access, 'rooms' | 'documents' | 'readOnly' | 'moderates' | 'rights' | 'expiresAt'> {
+/**
+ * Who is logged in, and what that user may do. Omitting a list allows everything. A list can have
+ * any length, and those of rooms can also be functions that ask your database.
+ */
+export interface LoginAccess extends LoginClaims, GivenLists, Pick<Access, 'rights' | 'expiresAt'> {
   /** The user's id in your application. It must never be given to another person. */
   readonly userId: string
   /**
@@ -51,7 +64,7 @@ export interface LoginCalls {
   /**
    * Answers the requests of `createClient({ auth })` with a token, and with the identity secret if
    * the device needs it. The status is 401 if `access` is undefined, or if the login has ended. It
-   * is 429 if one login keeps asking more than twice a second.
+   * is 429 if one login keeps asking more than twice a second, and the page then waits.
    *
    * It is 503 while the edge is down, and 500 if the edge refuses this server, as it does if their
    * `TOKEN_SECRET` differs. The page is told the cause, which is also logged once a minute.
@@ -134,13 +147,19 @@ export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginC
     async revoke(userId, options) {
       checkUserId('revoke', userId)
 
-      const keep = options?.keep === undefined ? undefined : readKeptAccess(options.keep)
-      await transport.callRoute('revoke', { userId, nowMs: Date.now(), keep })
+      const given = options?.keep
+      const keep = given === undefined ? given : await decideKeptAccess(transport, userId, given)
+      await transport.callRoute(
+        'revoke',
+        { userId, nowMs: Date.now(), keep },
+        REVOCATION_TIMEOUT_MS,
+      )
     },
 
     async eraseUser(userId) {
       checkUserId('eraseUser', userId)
-      await transport.callRoute('erase-user', { userId, ...(await waitForLoginCutoff()) })
+      const erasure = { userId, ...(await waitForLoginCutoff()) }
+      await transport.callRoute('erase-user', erasure, REVOCATION_TIMEOUT_MS)
     },
   }
 }
@@ -169,7 +188,11 @@ export async function signOutEverywhere(
   { isByServer }: { readonly isByServer: boolean },
 ): Promise<void> {
   const body = { userId, ...(await waitForLoginCutoff()), isByServer }
-  const { hasEnded } = await transport.callRoute<{ hasEnded: boolean }>('sign-out-everywhere', body)
+  const { hasEnded } = await transport.callRoute<{ hasEnded: boolean }>(
+    'sign-out-everywhere',
+    body,
+    REVOCATION_TIMEOUT_MS,
+  )
 
   if (!hasEnded) {
     const problem = `the tokens of '${userId}' were revoked, but the logins cannot be ended`
@@ -238,7 +261,7 @@ async function authorize(
   const { userId } = access
   const loggedInAtMs = access.loggedInAt?.getTime()
   const login: Login = { network, userId, loggedInAtMs }
-  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, login)
+  const { action, wantsSecret, missingUserId, scopes = [] } = restrictToUser(parsed.request, login)
 
   // A login can be ended only if the application says when it began.
   if (LOGIN_ENDING_ACTIONS.includes(action) && loggedInAtMs === undefined) {
@@ -252,7 +275,8 @@ async function authorize(
 
   // For `replace`, the edge ends the user's other logins here, and picks the secret's new version.
   const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
-  const outcome = await transport.callRoute<VisitOutcome>('visit', { userId, ...visit })
+  const timeoutMs = visit.wantsReplacement ? REVOCATION_TIMEOUT_MS : undefined
+  const outcome = await transport.callRoute<VisitOutcome>('visit', { userId, ...visit }, timeoutMs)
   if (outcome.kind === 'refused') {
     return refuseLogin(outcome.reason)
   }
@@ -274,22 +298,18 @@ async function authorize(
     await addUsers(server, [missingUserId]).catch(ignoreIfErased)
   }
 
-  // `createToken` throws if the secret is missing or too short.
-  const token = await createToken(secrets.TOKEN_SECRET ?? '', {
-    ...access,
+  const tokens = await issueTokens(secrets, access, scopes, {
     network,
     issuedAt: new Date(nowMs),
     mayReplaceIdentity: outcome.mayReplace,
   })
 
   const grant: LoginGrant = {
+    ...tokens,
     userId,
     network,
-    token,
     id: outcome.id, // The peer id of the user's current identity.
     claims: access.claims,
-    rooms: access.rooms,
-    documents: access.documents,
     rights: access.rights,
     loggedInAtMs,
     issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
@@ -297,6 +317,35 @@ async function authorize(
 
   const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, login, outcome) : {}
   return Response.json({ ...grant, ...secretFields }, { headers: NO_STORE })
+}
+
+/** Resolves to the shared token with its lists, and to the scoped tokens (access-lists.ts). */
+async function issueTokens(
+  { TOKEN_SECRET = '' }: ServerSecrets,
+  access: Omit<LoginAccess, 'knownUsers'>,
+  scopes: readonly string[],
+  ownFields: Pick<Access, 'network' | 'issuedAt' | 'mayReplaceIdentity'>,
+): Promise<Pick<LoginGrant, 'token' | 'rooms' | 'documents' | 'scopedTokens'>> {
+  const { userId, loggedInAt, claims, rights, expiresAt } = access
+  const user = { userId, loggedInAt, claims, rights, expiresAt }
+
+  // `createToken` throws if the secret is missing or too short.
+  const sign = (lists: Lists) => createToken(TOKEN_SECRET, { ...user, ...ownFields, ...lists })
+
+  const shortLists = findShortLists(access)
+  const lists = shortLists ?? narrowSharedLists(access)
+  const shared = { token: await sign(lists), rooms: lists.rooms, documents: lists.documents }
+  if (shortLists !== undefined) {
+    return shared
+  }
+
+  const uncovered = scopes.filter((scope) => !covers(lists, scope))
+  const allowed = await decideScopes(access, uncovered)
+  const scopedTokens = await Promise.all(
+    allowed.map(async ([scope, lists]) => [scope, await sign(lists)] as const),
+  )
+
+  return { ...shared, scopedTokens }
 }
 
 /**
@@ -326,7 +375,10 @@ function noContent(): Response {
 
 function tooManyRequests(waitMs: number): Response {
   const headers = retryHeaders(waitMs)
-  return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
+
+  // A page of another origin cannot read the header.
+  const body = { message: 'too many requests from this login', retryAfterMs: waitMs }
+  return Response.json(body, { status: 429, headers })
 }
 
 function retryHeaders(waitMs: number): Record<string, string> {
@@ -429,7 +481,8 @@ function refuseLogin(reason: VisitRefusal): Response {
 
 // ---- the page's request -------------------------------------------------------------------------
 
-const REQUEST_BYTES_MAX = 4_096
+/** This holds the most scopes, even if their names are as long as can be. */
+const REQUEST_BYTES_MAX = 24 * KIB
 
 /** The headers of every response of the handler. */
 const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' }
@@ -463,7 +516,14 @@ async function readRequest(request: Request): Promise<ParsedRequest> {
 
 function parseRequest(text: string): LoginRequest | undefined {
   try {
-    const { action, userId, network, wantsSecret, missingUserId = '' } = JSON.parse(text)
+    const {
+      action,
+      userId,
+      network,
+      wantsSecret,
+      missingUserId = '',
+      scopes = [],
+    } = JSON.parse(text)
     const hasValidUser = [userId, network].every(
       (name) => name === undefined || typeof name === 'string',
     )
@@ -471,10 +531,17 @@ function parseRequest(text: string): LoginRequest | undefined {
       return undefined
     }
 
-    return { action, userId, network, wantsSecret: wantsSecret === true, missingUserId }
+    const request = { action, userId, network, wantsSecret: wantsSecret === true, missingUserId }
+    return isScopeList(scopes) ? { ...request, scopes } : undefined
   } catch {
     return undefined // The body is not a JSON object. The caller answers with status 400.
   }
+}
+
+/** The application's functions get these names, so we check them first. */
+function isScopeList(scopes: unknown): scopes is string[] {
+  const isScope = (scope: unknown) => typeof scope === 'string' && isRoomName(scope)
+  return Array.isArray(scopes) && scopes.length <= SCOPES_PER_REQUEST_MAX && scopes.every(isScope)
 }
 
 function refuse(init: ResponseInit): ParsedRequest {
@@ -491,7 +558,7 @@ const CLOCK_SKEW_MS = MINUTE_MS
 const RESERVED_FIELDS = ['issuedAt', 'mayReplaceIdentity']
 
 function checkLoginAccess(access: LoginAccess): void {
-  const problem = accessProblem(access)
+  const problem = givenAccessProblem(access)
   if (problem !== undefined) {
     throw new TypeError(`authorize: ${problem}`)
   }
@@ -514,15 +581,37 @@ function checkLoginAccess(access: LoginAccess): void {
   }
 }
 
-/** A misspelt list would restrict nothing, and so would leave the user every key. */
-function readKeptAccess(keep: Partial<LoginAccess> | Access): RoomAccess {
-  const problem = accessProblem(keep, { ignoredField: 'knownUsers' })
+/**
+ * Resolves to what the edge needs to know of `keep`. Long lists and functions are narrowed to the
+ * rooms whose keys the user has. A key that the user fetches meanwhile is changed too.
+ */
+async function decideKeptAccess(
+  transport: Transport,
+  userId: string,
+  keep: Partial<LoginAccess> | Access,
+): Promise<RoomAccess> {
+  // A misspelt list would restrict nothing, and so would leave the user every key.
+  const problem = givenAccessProblem(keep, 'knownUsers')
   if (problem !== undefined) {
     throw new TypeError(`revoke: keep: ${problem}`)
   }
 
-  const { rooms, readOnly, rights } = keep
-  return { rooms, readOnly, rights }
+  const { rights } = keep
+  const given = { rooms: keep.rooms, readOnly: keep.readOnly }
+  const shortLists = findShortLists(given)
+  if (shortLists !== undefined) {
+    return { ...shortLists, rights }
+  }
+
+  const heldRooms = await transport.runJob('listHeldRooms', { userId })
+  const kept: Lists[] = []
+  while (heldRooms.length > 0) {
+    const allowed = await decideScopes(given, heldRooms.splice(0, SCOPES_PER_REQUEST_MAX))
+    kept.push(...allowed.map(([, lists]) => lists))
+  }
+
+  const rooms = kept.flatMap(({ rooms = [] }) => rooms)
+  return { rooms, readOnly: kept.flatMap(({ readOnly = [] }) => readOnly), rights }
 }
 
 function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: ServerSecrets): void {

@@ -79,8 +79,8 @@ export class Transport {
   }
 
   /** Posts JSON to `/v1/server/ROUTE`, and resolves to the JSON of the response. */
-  async callRoute<Result>(route: string, body: object): Promise<Result> {
-    const response = await this.#post(route, 'application/json', JSON.stringify(body))
+  async callRoute<Result>(route: string, body: object, timeoutMs?: number): Promise<Result> {
+    const response = await this.#post(route, 'application/json', JSON.stringify(body), timeoutMs)
 
     const answer = parseJsonBody(await this.#receive(response.text()))
     if (answer === undefined) {
@@ -101,7 +101,12 @@ export class Transport {
     return this.#edge ?? new URL(LOCAL_ORIGIN)
   }
 
-  async #post(route: string, type: string, body: BodyInit): Promise<Response> {
+  async #post(
+    route: string,
+    type: string,
+    body: BodyInit,
+    timeoutMs = ANSWER_TIMEOUT_MS,
+  ): Promise<Response> {
     const url = new URL(`v1/server/${route}`, this.#baseUrl)
     url.searchParams.set('network', this.network)
 
@@ -110,7 +115,7 @@ export class Transport {
     const response =
       this.#edge === undefined
         ? await fetchLocally(request, this.#env)
-        : await this.#sendRemotely(request)
+        : await this.#sendRemotely(request, timeoutMs)
     if (!response.ok) {
       const text = await response.text().catch(() => '') // The status alone still gives an error.
       throw toError(this.#baseUrl, response.status, text)
@@ -119,10 +124,10 @@ export class Transport {
     return response
   }
 
-  async #sendRemotely(request: Request): Promise<Response> {
+  async #sendRemotely(request: Request, timeoutMs: number): Promise<Response> {
     request.headers.set('Authorization', `Bearer ${await this.#createCredential()}`)
 
-    return this.#receive(fetch(request, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) }))
+    return this.#receive(fetch(request, { signal: AbortSignal.timeout(timeoutMs) }))
   }
 
   /** Waits for a response or for its body. The connection can break during either. */

@@ -9,7 +9,7 @@ import {
   type RouteErrors,
   responseError,
 } from '../../../protocol/core/edge/error-response.ts'
-import type { EdgeAccess, EdgeRequest } from '../../host/index.ts'
+import { type EdgeAccess, type EdgeRequest, waitOutRateLimit } from '../../host/index.ts'
 
 /** The application's error for each of the edge's error codes. */
 const REFUSALS: RouteErrors = {
@@ -40,11 +40,15 @@ const REFUSALS: RouteErrors = {
  * Sends a request with this client's pass, and resolves to the body of the response. The `cause` of
  * a refusal is the edge's own error code.
  */
-export async function requestDirectory<Body>(
+export function requestDirectory<Body>(
   edge: EdgeAccess,
   path: string,
   init: EdgeRequest = {},
 ): Promise<Body> {
+  return waitOutRateLimit(() => requestOnce<Body>(edge, path, init), init.signal)
+}
+
+async function requestOnce<Body>(edge: EdgeAccess, path: string, init: EdgeRequest): Promise<Body> {
   const throwUnreachable = (cause: unknown): never => {
     throw toUnreachableError(edge, cause)
   }

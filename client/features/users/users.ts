@@ -7,8 +7,9 @@
 // answers, to avoid repeating requests.
 
 import type { DeviceCredentials } from '../../../protocol/core/access/device-key.ts'
+import { REVOCATION_TIMEOUT_MS } from '../../../protocol/core/access/revocation.ts'
 import { BoundedMap } from '../../../protocol/core/base/containers/bounded-map.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isTemporaryError, type WaypostError } from '../../../protocol/core/base/errors.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -206,7 +207,8 @@ export class Users {
   }
 
   async #deleteAtAllEdges(path: string): Promise<boolean> {
-    const init = { method: 'DELETE', withNewToken: true }
+    const timeout = AbortSignal.timeout(REVOCATION_TIMEOUT_MS)
+    const init = { method: 'DELETE', withNewToken: true, timeoutSignal: timeout }
     const removals = getEdges(this.#host).configured.map((edge) =>
       requestDirectory<{ wasListed: boolean }>(edge, path, init),
     )
@@ -440,7 +442,7 @@ export class Users {
     try {
       return await withDeadline(querying, PIN_FALLBACK_MS, () => ({ kind: 'noAnswer' }) as const)
     } catch (error) {
-      if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
+      if (isTemporaryError(error)) {
         return { kind: 'noAnswer' }
       }
 

@@ -27,6 +27,7 @@ import {
 } from '../../../protocol/mail/crypto/session-record.ts'
 import {
   ACCESS_KEY_BYTES,
+  MAIL_CONTACT_UNUSED_MS,
   MAIL_LATE_ARRIVAL_MS,
   MAIL_PEERS_MAX,
 } from '../../../protocol/mail/limits.ts'
@@ -179,6 +180,7 @@ export class MailState {
       },
       accessKey: undefined,
       isContact: false,
+      updatedAtMs: 0,
       mailboxTag: undefined,
       unlistedAtMs: undefined,
       sameSessionSinceMs: 0,
@@ -201,20 +203,26 @@ export class MailState {
   }
 
   /**
-   * Makes room for another device, if necessary by evicting one that we have never written to.
-   * Returns false if the table is full and no device can be evicted.
+   * Makes room for another device, if necessary by evicting one that we have never written to, or a
+   * contact that has long been unused. Returns false if the table is full and no device can be evicted.
    *
    * A sender can invent devices and identities, so the user with the most devices loses one. All
-   * peers for which `findUser` knows no user count as one.
+   * peers for which `findUser` knows no user count as one, and so do all unused contacts.
    */
   makeRoom(changes: Changes, findUser: (peer: PeerId) => string | undefined): boolean {
     if (this.#devices.size < MAIL_PEERS_MAX) {
       return true
     }
 
-    const evictable = [...this.#devices.values()].filter(({ isContact }) => !isContact)
-    const byUser = Map.groupBy(evictable, ({ address }) => findUser(splitAddress(address).peer))
-    const [candidates = []] = [...byUser.values()].sort((one, other) => other.length - one.length)
+    const devices = [...this.#devices.values()]
+    const unusedContacts = devices
+      .filter((device) => this.#isUnusedContact(device))
+      .sort((one, other) => one.updatedAtMs - other.updatedAtMs)
+
+    const strangers = devices.filter(({ isContact }) => !isContact)
+    const byUser = Map.groupBy(strangers, ({ address }) => findUser(splitAddress(address).peer))
+    const groups = [unusedContacts, ...byUser.values()]
+    const [candidates = []] = groups.sort((one, other) => other.length - one.length)
 
     // Evicting an entry without a session loses the least, so those go first.
     const evicted =
@@ -227,9 +235,18 @@ export class MailState {
     return true
   }
 
+  /**
+   * A record that distrusts unverified sessions must stay. With a blank one, we would answer a
+   * removed device that starts a session in the name of this one.
+   */
+  #isUnusedContact({ isContact, updatedAtMs, sessionRecord }: RemoteDevice): boolean {
+    const isUnused = updatedAtMs + MAIL_CONTACT_UNUSED_MS < this.dateMs()
+    return isContact && isUnused && !sessionRecord.sendsOnlyIfVerified
+  }
+
   updateDevice(address: DeviceAddress, fields: Partial<RemoteDevice>, changes: Changes): void {
     const before = this.getDevice(address)
-    const after = { ...before, ...fields }
+    const after = { ...before, ...fields, updatedAtMs: Math.floor(this.dateMs()) }
 
     // A record's first session is the one in use.
     const [formerSession] = before.sessionRecord.sessions

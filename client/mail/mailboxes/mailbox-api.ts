@@ -84,6 +84,8 @@ export interface PutOptions {
   readonly accessKey: Uint8Array | undefined
   /** If set, the edge refuses the put if the peer's devices have changed since this version. */
   readonly listVersion?: string | undefined
+  /** True if others have caused this put. It then leaves the user's own allowance alone. */
+  readonly isReceipt?: boolean | undefined
   /** If this is set, we fall back on another proof when the mailbox refuses the access key. */
   onWrongKey?(accessKey: Uint8Array): Promise<void>
 }
@@ -191,7 +193,7 @@ export class MailboxApi {
   async proveAndPut(
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
-    { accessKey, listVersion, onWrongKey }: PutOptions,
+    { accessKey, onWrongKey, ...options }: PutOptions,
   ): Promise<PutAnswer> {
     for (let attempt = 1; ; attempt++) {
       const puts = await this.#addProofs(mailbox, envelopes, accessKey)
@@ -199,7 +201,7 @@ export class MailboxApi {
         return puts
       }
 
-      const answer = await this.put(mailbox, puts, listVersion)
+      const answer = await this.put(mailbox, puts, options)
       if (answer.kind === 'stored' || attempt === PROOF_ATTEMPTS_MAX) {
         return answer
       }
@@ -242,9 +244,9 @@ export class MailboxApi {
   async put(
     mailbox: DeviceAddress,
     puts: readonly HashedPut[],
-    listVersion?: string,
+    { listVersion, isReceipt }: Pick<PutOptions, 'listVersion' | 'isReceipt'> = {},
   ): Promise<PutAnswer> {
-    const path = listVersion === undefined ? 'messages' : `messages?listVersion=${listVersion}`
+    const path = `messages${toQuery({ listVersion, receipt: isReceipt ? '1' : undefined })}`
 
     // On an open edge the request carries no pass, so that it does not identify its sender. It has
     // no content type either, so that browsers skip the CORS preflight.
@@ -389,9 +391,10 @@ export class MailboxApi {
    * Fetches a bundle, which may use up one of the peer's one-time prekeys. The request is repeated
    * with a proof of work if the mailbox wants one.
    */
-  async drawPrekeys(mailbox: DeviceAddress): Promise<PrekeysAnswer> {
+  async drawPrekeys(mailbox: DeviceAddress, { isReceipt = false } = {}): Promise<PrekeysAnswer> {
     const { suite, report } = this.#host
-    let answer = await this.getPrekeys(mailbox, '')
+    const receipt = isReceipt ? '1' : undefined
+    let answer = await this.getPrekeys(mailbox, toQuery({ receipt }))
 
     if (answer.kind === 'prekeys' && answer.proofOfWorkNeeded) {
       const digest = await envelopeHash(suite.hash, PREKEY_PROOF_CONTENT)
@@ -402,7 +405,7 @@ export class MailboxApi {
       }
 
       const solution = `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`
-      answer = await this.getPrekeys(mailbox, `?proofOfWork=${solution}`)
+      answer = await this.getPrekeys(mailbox, toQuery({ receipt, proofOfWork: solution }))
     }
 
     // The challenge that comes with the prekeys saves asking for one before the put.
@@ -573,4 +576,10 @@ function toRefusalReason(status: number, code: string | undefined): PutRefusal['
   }
 
   return status === 401 || status === 403 ? 'denied' : 'failed'
+}
+
+/** Returns the fields that are set, after a `?` unless there are none. */
+function toQuery(fields: Readonly<Record<string, string | undefined>>): string {
+  const pairs = Object.entries(fields).filter((pair): pair is [string, string] => !!pair[1])
+  return pairs.length > 0 ? `?${new URLSearchParams(pairs)}` : ''
 }

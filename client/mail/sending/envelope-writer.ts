@@ -198,13 +198,13 @@ export class EnvelopeWriter {
     // Without the device's keys, an empty reply has to wait for the next acknowledgement.
     const address = deviceAddress(from, device)
     if (needsEmptyReply(this.#state.getDevice(address).sessionRecord)) {
-      const fetched = await this.#fetchBundle(address)
+      const fetched = await this.#fetchBundle(address, { isReceipt: true })
       if (fetched.kind === 'ready') {
         envelopes.push(await this.#sealEmptyReply(address, fetched.bundle))
       }
     }
 
-    const answer = await this.#put(address, envelopes, { accessKey })
+    const answer = await this.#put(address, envelopes, { accessKey, isReceipt: true })
 
     // A device whose mailbox is gone has been removed, or else resends its messages once it has a
     // new one, and we then acknowledge them again.
@@ -231,7 +231,7 @@ export class EnvelopeWriter {
         const envelopes = sealedParts.map(({ envelope }) => envelope)
         const envelopeIds = addEnvelopeIds(state.getDevice(address), envelopes)
 
-        // A device to which we have written is a contact, whose session is never evicted.
+        // A device to which we have written is a contact, whose session no flood can evict.
         state.updateDevice(address, { sessionRecord, isContact: true, envelopeIds }, changes)
       }
 
@@ -377,7 +377,10 @@ export class EnvelopeWriter {
   }
 
   /** Fetches and verifies a device's prekeys, if a new session needs them. */
-  async #fetchBundle(mailbox: DeviceAddress): Promise<ReadyToSeal | PutOutcome> {
+  async #fetchBundle(
+    mailbox: DeviceAddress,
+    { isReceipt = false } = {},
+  ): Promise<ReadyToSeal | PutOutcome> {
     const { sessionRecord } = this.#state.getDevice(mailbox)
     if (!needsBundle(sessionRecord, this.#state.dateMs())) {
       return { kind: 'ready', bundle: undefined }
@@ -387,7 +390,7 @@ export class EnvelopeWriter {
     const { apis: edges, areAllReachable } = this.#findEdges()
 
     for (const edge of edges) {
-      const answer = await edge.drawPrekeys(mailbox)
+      const answer = await edge.drawPrekeys(mailbox, { isReceipt })
       if (answer.kind === 'prekeys') {
         return this.#verifyBundle(peer, answer.bundle)
       }

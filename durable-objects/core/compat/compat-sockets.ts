@@ -14,7 +14,6 @@ import {
 } from '../../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/formats/parsing.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import {
   COPIES_RATE,
   FLOOD,
@@ -389,10 +388,7 @@ export class CompatSockets<Data> {
       return
     }
 
-    const status = await this.#revocations.fetchStatus(
-      tokenInfo,
-      fromStoredPayer(this.#sockets.tagsOf(socket)),
-    )
+    const status = await this.#revocations.fetchStatus(tokenInfo)
     if (status !== 'valid') {
       this.close(socket, REFUSAL_BY_TOKEN_STATUS[status])
     }

@@ -14,7 +14,6 @@ import {
   type RevokedUser,
   type TokenInfo,
 } from '../../../protocol/core/access/revocation.ts'
-import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { RENEW_LEASE_PREFIX } from '../../../protocol/core/wire/frame-registry.ts'
 import { REFUSAL_BY_TOKEN_STATUS, RevocationChecks } from './revocation-checks.ts'
 import { BINDINGS_FOR_BANS } from './socket-holders.ts'
@@ -128,10 +127,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   async #checkToken(socket: WebSocket, peer: string, tokenInfo: TokenInfo): Promise<void> {
-    const status = await this.#revocations.fetchStatus(
-      tokenInfo,
-      fromStoredPayer(this.tagsOf(socket)),
-    )
+    const status = await this.#revocations.fetchStatus(tokenInfo)
     if (status !== 'valid') {
       this.close(socket, REFUSAL_BY_TOKEN_STATUS[status])
     }
@@ -178,10 +174,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     // After a revocation, the new token must be checked too. `fetchStatus` asks again if another
     // revocation arrives while it waits. If the check fails, the lease is left to expire.
     if (current.isInDoubt && next.tokenInfo !== undefined) {
-      const status = await this.#revocations.fetchStatus(
-        next.tokenInfo,
-        fromStoredPayer(this.tagsOf(socket)),
-      )
+      const status = await this.#revocations.fetchStatus(next.tokenInfo)
       if (status !== 'valid') {
         return status === 'revoked' ? 'revoked' : 'not-renewed'
       }

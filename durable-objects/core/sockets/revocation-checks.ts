@@ -7,7 +7,6 @@
 // check finds this object registered.
 
 import type { TokenInfo, TokenStatus } from '../../../protocol/core/access/revocation.ts'
-import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from '../edge-object.ts'
@@ -17,12 +16,17 @@ import { retryOnce } from '../object-calls.ts'
 
 /**
  * How to close a socket whose token is not valid. `token-expired` makes the client fetch a new
- * token, and `edge-busy` makes it try again later.
+ * token, and the others make it try again later.
  */
-export const REFUSAL_BY_TOKEN_STATUS = { revoked: 'token-expired', busy: 'edge-busy' } as const
+export const REFUSAL_BY_TOKEN_STATUS = {
+  revoked: 'token-expired',
+  busy: 'edge-busy',
+  'too-many-open': 'too-many-open',
+  'too-many-opened': 'too-many-opened',
+} as const
 
 export class RevocationChecks {
-  readonly #context: Omit<TokenQuestion, 'tokenInfo' | 'payer'>
+  readonly #context: Omit<TokenQuestion, 'tokenInfo'>
   /** The checks that have no answer yet. One is outdated if its user has had a revocation since. */
   readonly #pending = new Set<{ readonly userId: string; isOutdated: boolean }>()
 
@@ -36,12 +40,12 @@ export class RevocationChecks {
    * Resolves to the token's status, and never rejects. If the check fails, the status is `busy`,
    * which tells the client to try again.
    */
-  async fetchStatus(tokenInfo: TokenInfo, payer: Payer): Promise<TokenStatus> {
+  async fetchStatus(tokenInfo: TokenInfo): Promise<TokenStatus> {
     for (;;) {
       const check = { userId: tokenInfo.userId, isOutdated: false }
       this.#pending.add(check)
 
-      const status = await this.#requestStatus(tokenInfo, payer)
+      const status = await this.#requestStatus(tokenInfo)
       this.#pending.delete(check)
 
       // If one of the user's tokens was revoked while we waited, an answer of `valid` may be out of
@@ -64,7 +68,7 @@ export class RevocationChecks {
     }
   }
 
-  async #requestStatus(tokenInfo: TokenInfo, payer: Payer): Promise<TokenStatus> {
+  async #requestStatus(tokenInfo: TokenInfo): Promise<TokenStatus> {
     const { checkToken } = EdgeObject.features.find((feature) => feature.checkToken) ?? {}
 
     if (checkToken === undefined) {
@@ -72,7 +76,7 @@ export class RevocationChecks {
     }
 
     try {
-      return await retryOnce(() => checkToken({ ...this.#context, tokenInfo, payer }))
+      return await retryOnce(() => checkToken({ ...this.#context, tokenInfo }))
     } catch (error) {
       // A check fails when Cloudflare's write quota is used up, but rooms must keep working.
       // Treating the token as valid is safe: a revoked token would have been refused without a

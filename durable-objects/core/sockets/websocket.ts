@@ -24,6 +24,14 @@ export function answerKeepAlives(ctx: DurableObjectState): void {
   ctx.setWebSocketAutoResponse(pingAndPong)
 }
 
+/** The client shows these to the application, so that pages need not download them. */
+const EXPLANATIONS: Partial<Record<RefusalCode, string>> = {
+  'too-many-open':
+    'this user has too many rooms and documents open; close some of them, in any tab',
+  'too-many-opened':
+    'this user has opened thousands of rooms and documents today; open them more slowly',
+}
+
 /**
  * Sends a refusal frame for the client to parse, then closes the socket with a code and reason that
  * show up in developer tools.
@@ -32,7 +40,7 @@ export function closeWith(
   socket: WebSocket,
   code: RefusalCode,
   retryAfterMs = 0,
-  detail?: string,
+  detail = EXPLANATIONS[code],
 ): void {
   sendTo(socket, encode({ kind: 'refusal', code, refusedType: NO_FRAME_TYPE, retryAfterMs }))
   try {

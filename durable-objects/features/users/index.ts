@@ -9,7 +9,6 @@ import type {
   TokenInfo,
   TokenStatus,
 } from '../../../protocol/core/access/revocation.ts'
-import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
@@ -282,17 +281,13 @@ class DirectoryShard implements DirectoryService {
   }
 
   /** Checks the token with which a socket was admitted to another Durable Object. */
-  async checkToken(
-    tokenInfo: TokenInfo,
-    object: ObjectAddress,
-    payer: Payer,
-  ): Promise<TokenStatus> {
+  async checkToken(tokenInfo: TokenInfo, object: ObjectAddress): Promise<TokenStatus> {
     let status = this.#checkTokenNow(tokenInfo, object)
 
-    // `busy` means that the user's list of objects is full. We drop some unused ones, and retry.
-    if (status === 'busy') {
-      await this.#sockets.dropUnused(tokenInfo.userId, payer)
-      status = this.#checkTokenNow(tokenInfo, object)
+    // The user's list of objects is full, so we drop some unused ones, and retry.
+    if (status === 'too-many-open') {
+      const hasDropped = await this.#sockets.dropUnused(tokenInfo.userId)
+      status = hasDropped ? this.#checkTokenNow(tokenInfo, object) : 'too-many-opened'
     }
 
     if (status !== 'valid') {
@@ -311,7 +306,7 @@ class DirectoryShard implements DirectoryService {
       return 'revoked'
     }
 
-    return this.#sockets.add(tokenInfo.userId, object) ? 'valid' : 'busy'
+    return this.#sockets.add(tokenInfo, object) ? 'valid' : 'too-many-open'
   }
 
   /**
@@ -367,8 +362,8 @@ class DirectoryShard implements DirectoryService {
 export const users: ObjectFeature = {
   name: 'users',
   services: { users: DirectoryShard },
-  checkToken: ({ env, network, tokenInfo, object, payer }) =>
-    directoryShard(env, network, tokenInfo.userId).checkToken(tokenInfo, object, payer),
+  checkToken: ({ env, network, tokenInfo, object }) =>
+    directoryShard(env, network, tokenInfo.userId).checkToken(tokenInfo, object),
 
   async announceBan({ env, network, id, knownEverywhereAtMs }) {
     const owner = await findOwner(env, network, id)

@@ -13,17 +13,24 @@ import {
   includesObject,
   type ObjectAddress,
   type RevokedUser,
+  type TokenInfo,
 } from '../../../protocol/core/access/revocation.ts'
-import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
-import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
+import { FULL_BUCKET, overdraw, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
-import { logFailure } from '../../core/log-failure.ts'
-import { createPayments } from '../../core/payments.ts'
+import {
+  NEW_OBJECTS_RATE,
+  OBJECTS_PER_LOGIN_MAX,
+  OBJECTS_PER_USER_MAX,
+} from '../../../protocol/features/users/limits.ts'
 import { callHolder, type HolderCall, refreshBansIn } from '../../core/sockets/socket-holders.ts'
 
 /** How many objects of a full list are asked whether they still belong on it. */
 const SAMPLE_SIZE = 32
+
+interface ListedObject extends ObjectAddress {
+  /** The login whose socket has put the object on the list. */
+  readonly loggedInAtMs?: number | undefined
+}
 
 interface Survey {
   readonly userId: string
@@ -35,6 +42,9 @@ interface Survey {
 }
 
 const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
+
+/** Holds the token bucket of `NEW_OBJECTS_RATE`. */
+const rateKey = (userId: string) => `socket-rate/${JSON.stringify(userId)}`
 
 /** Holds the time until which an object may not know of the user's latest ban. */
 const banKey = (userId: string) => `ban/${JSON.stringify(userId)}`
@@ -50,7 +60,7 @@ export class SocketIndex {
   }
 
   /** Returns false if the user's list is full. */
-  add(userId: string, object: ObjectAddress): boolean {
+  add({ userId, loggedInAtMs }: TokenInfo, object: ObjectAddress): boolean {
     for (const survey of this.#surveys) {
       if (survey.userId === userId) {
         survey.withNewSocket.push(object)
@@ -62,11 +72,12 @@ export class SocketIndex {
       return true
     }
 
-    if (objects.length >= OBJECTS_PER_USER_MAX) {
+    const ofLogin = objects.filter((listed) => listed.loggedInAtMs === loggedInAtMs)
+    if (objects.length >= OBJECTS_PER_USER_MAX || ofLogin.length >= OBJECTS_PER_LOGIN_MAX) {
       return false
     }
 
-    this.#kv.put(socketsKey(userId), [...objects, object])
+    this.#kv.put(socketsKey(userId), [...objects, { ...object, loggedInAtMs }])
     return true
   }
 
@@ -74,32 +85,26 @@ export class SocketIndex {
    * Asks some of the listed objects whether they still have a socket, and drops those that have
    * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
    *
-   * Each dropped entry makes room for another write, so `payer` is charged a row for it.
+   * Each dropped entry makes room for another write, so those have a rate limit. Resolves to false
+   * if that has been reached.
    */
-  async dropUnused(userId: string, payer: Payer): Promise<void> {
-    const payments = createPayments(this.#env)
-    let isPaid = false
-    try {
-      await payments.pay(payer, { rows: SAMPLE_SIZE, bytes: 0 })
-      isPaid = true
-    } catch (error) {
-      if (findQuotaProblem(error) !== undefined) {
-        return
-      }
-
-      // Rooms and documents must open even if the ledger fails.
-      logFailure("a user's list of sockets could not be paid for", error)
+  async dropUnused(userId: string): Promise<boolean> {
+    const readBucket = () => this.#kv.get<number>(rateKey(userId)) ?? FULL_BUCKET
+    if (!take(readBucket(), NEW_OBJECTS_RATE, 1, Date.now()).ok) {
+      return false
     }
 
     const objects = this.#readList(userId)
     const start = Math.floor(Math.random() * objects.length)
     const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
 
-    const answers = await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
-    if (isPaid) {
-      const kept = answers.filter((answer) => answer === true || answer === 'unreachable')
-      payments.refund(payer, { rows: kept.length, bytes: 0 })
+    const { droppedCount } = await this.#survey(userId, sample, (it) => it.hasSocketsOf(userId))
+    if (droppedCount > 0) {
+      const bucket = overdraw(readBucket(), NEW_OBJECTS_RATE, droppedCount, Date.now())
+      this.#kv.put(rateKey(userId), bucket)
     }
+
+    return true
   }
 
   /**
@@ -108,7 +113,7 @@ export class SocketIndex {
    */
   async recheck(user: RevokedUser): Promise<number> {
     const objects = this.#readList(user.userId)
-    const answers = await this.#survey(user.userId, objects, (object) =>
+    const { answers } = await this.#survey(user.userId, objects, (object) =>
       object.recheckSockets(user),
     )
 
@@ -130,6 +135,7 @@ export class SocketIndex {
   /** Deletes the user's list. A socket that renews its lease puts its object back on it. */
   forget(userId: string): void {
     this.#kv.delete(socketsKey(userId))
+    this.#kv.delete(rateKey(userId))
     this.#kv.delete(banKey(userId))
   }
 
@@ -147,15 +153,17 @@ export class SocketIndex {
       .filter((_, index) => answers[index] === false || answers[index] === 'gone')
       .filter((object) => !includesObject(survey.withNewSocket, object))
 
-    if (unused.length > 0) {
-      const remaining = this.#readList(userId).filter((object) => !includesObject(unused, object))
+    // Another survey may have dropped some of them meanwhile.
+    const listed = this.#readList(userId)
+    const remaining = listed.filter((object) => !includesObject(unused, object))
+    if (remaining.length < listed.length) {
       this.#kv.put(socketsKey(userId), remaining)
     }
 
-    return answers
+    return { answers, droppedCount: listed.length - remaining.length }
   }
 
-  #readList(userId: string): ObjectAddress[] {
+  #readList(userId: string): ListedObject[] {
     return this.#kv.get(socketsKey(userId)) ?? []
   }
 }

@@ -142,13 +142,13 @@ function isPlainObject(value: unknown): value is object {
  */
 export function accessProblem(
   value: unknown,
-  { ignoredField }: { readonly ignoredField?: string } = {},
+  { ignoredFields = [] }: { readonly ignoredFields?: readonly (string | undefined)[] } = {},
 ): string | undefined {
   if (!isPlainObject(value)) {
     return 'the access must be an object'
   }
 
-  const fields = Object.entries(value).filter(([name]) => name !== ignoredField)
+  const fields = Object.entries(value).filter(([name]) => !ignoredFields.includes(name))
   for (const [name, field] of fields) {
     const rule = FIELDS.get(name)
     if (rule === undefined) {

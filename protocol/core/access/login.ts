@@ -7,8 +7,11 @@
 // All of a user's devices derive the identity's keys from one secret. The action `replace` gives
 // the user a new identity. `add-user` publishes the keys of another user who has never logged in,
 // so that the page can reach them.
+//
+// A *scope* is the name of a room, or `DOCUMENT_SCOPE` followed by the id of a private document.
 
-import type { Access } from './access.ts'
+import { isReservedName } from '../base/names.ts'
+import { type Access, matches, parseDocumentScope } from './access.ts'
 
 export const LOGIN_ACTIONS = [
   'connect',
@@ -17,6 +20,12 @@ export const LOGIN_ACTIONS = [
   'sign-out',
   'sign-out-everywhere',
 ] as const
+
+/**
+ * How many scopes one request can name, and so how many rooms the application's database is asked
+ * about at once. A page that wants more makes several requests.
+ */
+export const SCOPES_PER_REQUEST_MAX = 50
 
 export interface LoginRequest {
   readonly action: (typeof LOGIN_ACTIONS)[number]
@@ -31,6 +40,8 @@ export interface LoginRequest {
   readonly wantsSecret?: boolean | undefined
   /** With `add-user`, the user whom the page has not found in the directory. */
   readonly missingUserId?: string | undefined
+  /** What the page needs tokens for, in case the shared token does not cover it. */
+  readonly scopes?: readonly string[] | undefined
 }
 
 /** The body of a successful response: what the page needs to connect as this user. */
@@ -38,7 +49,13 @@ export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents
   readonly userId: string
   /** The network to which the page connects. The token is valid in no other. */
   readonly network: string
+  /** The shared token, which covers this grant's `rooms` and `documents`. */
   readonly token: string
+  /**
+   * Absent if the shared token has the user's whole access. Otherwise it has a token for each of
+   * the requested `scopes` that the application allows.
+   */
+  readonly scopedTokens?: readonly (readonly [scope: string, token: string])[] | undefined
   /** The peer id of the user's current identity. It is absent until the user has enrolled. */
   readonly id?: string | undefined
   /**
@@ -52,6 +69,17 @@ export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents
   readonly secret?: string | undefined
   /** The secrets that earlier `replace` actions began to use, but never made current. */
   readonly abandonedSecrets?: readonly string[] | undefined
+}
+
+/** Returns true if a token with these lists is good for the scope. Any is good for no scope. */
+export function covers(lists: Pick<Access, 'rooms' | 'documents'>, scope: string | undefined) {
+  const document = parseDocumentScope(scope)
+  if (document !== undefined) {
+    return matches(lists.documents, document)
+  }
+
+  // Rooms with reserved names belong to features, and need not be listed.
+  return scope === undefined || isReservedName(scope) || matches(lists.rooms, scope)
 }
 
 /** The body of a response with status 403. */

@@ -13,14 +13,23 @@ export interface TokenInfo {
   readonly isEnrolled?: boolean
 }
 
-/** `busy` means that the user has sockets in too many objects. */
-export type TokenStatus = 'valid' | 'revoked' | 'busy'
+/**
+ * `busy` means that the check has failed. With `too-many-open`, the user has sockets in too many
+ * objects, and with `too-many-opened`, has had them in too many today.
+ */
+export type TokenStatus = 'valid' | 'revoked' | 'busy' | 'too-many-open' | 'too-many-opened'
 
 /**
  * After a revocation, all of the user's sockets have this long to renew their leases. It allows an
  * honest device three round trips on a slow network: a refusal, a new token, and the renewal.
  */
 export const RENEWAL_GRACE_MS = 5_000
+
+/**
+ * How long a caller waits for a revocation. That changes the key of every room's document that the
+ * user has read, which can be thousands.
+ */
+export const REVOCATION_TIMEOUT_MS = 300_000
 
 export interface RevokedUser {
   readonly userId: string

@@ -93,7 +93,7 @@ export type ErrorReason =
  *
  * @example
  * try {
- *   await waypost.room('lobby').ready
+ *   await waypost.room('lobby', { timeoutMs: 5_000 }).ready
  * } catch (error) {
  *   if (hasErrorCode(error, 'room-full')) waypost.room('lobby-2')
  *   else throw error
@@ -189,4 +189,16 @@ export function hasErrorCode<Code extends ErrorCode>(
   code: Code,
 ): error is WaypostError & { readonly code: Code } {
   return error instanceof WaypostError && error.code === code
+}
+
+const LIMIT_CODES: readonly ErrorCode[] = ['quota', 'rate-limited', 'room-full']
+
+/** Returns the error if it says that one of the edge's limits has been reached. */
+export function asLimitError(error: unknown): WaypostError | undefined {
+  return error instanceof WaypostError && LIMIT_CODES.includes(error.code) ? error : undefined
+}
+
+/** True for an outage or a limit, after which a later attempt may succeed. */
+export function isTemporaryError(error: unknown): boolean {
+  return hasErrorCode(error, 'edge-unreachable') || asLimitError(error) !== undefined
 }

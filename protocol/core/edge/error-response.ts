@@ -94,6 +94,10 @@ export function responseError(
 }
 
 function defaultErrorCode(status: number, { code: edgeCode, message }: EdgeError): ErrorCode {
+  if (edgeCode === 'rate-limited') {
+    return edgeCode
+  }
+
   // A response without the edge's error comes from something in front of it, which may go away.
   const isFromOtherServer = edgeCode === undefined && message === undefined
 

@@ -23,6 +23,7 @@ import { NEVER } from '../base/units.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
+  isOverQuota,
   KEEP_ALIVE_PING,
   REFUSAL,
   type RefusalCode,
@@ -83,8 +84,8 @@ export const PASS_RENEWAL_RETRY_MS = 60_000
 export const PASS_REFUSALS_MAX = 2
 
 /**
- * After this many retries, which take about a minute, a quota counts as lasting. We then retry less
- * often, or ten open pages would also use up the Free plan's requests.
+ * After this many retries, which take about a minute, a quota or a full room counts as lasting. We
+ * then retry less often, or ten open pages would also use up the Free plan's requests.
  */
 const QUICK_QUOTA_RETRIES = 16
 
@@ -413,7 +414,8 @@ export class ReconnectingSocket {
 
     this.#passRefusalCount = 0
 
-    if (refusal === 'quota' && this.#retryCount >= QUICK_QUOTA_RETRIES) {
+    const isAtLimit = isOverQuota(refusal) || refusal === 'room-full'
+    if (isAtLimit && this.#retryCount >= QUICK_QUOTA_RETRIES) {
       return this.#scheduleRetry(nowMs, QUOTA_RETRY_MS)
     }
 
@@ -430,10 +432,10 @@ export class ReconnectingSocket {
       return nowMs >= this.#lateAttemptUntilMs
     }
 
-    // A newcomer gives up on a full room. A client that has lost its place while it was
-    // disconnected keeps trying until one is free.
+    // We keep trying until a place is free, unless the owner wants its first join by a deadline.
+    // Such an owner has other rooms to try.
     if (refusal === 'room-full') {
-      return !this.#hasEverJoined
+      return this.#giveUpAtMs !== NEVER
     }
 
     return PERMANENT_REFUSALS.includes(refusal)

@@ -56,6 +56,8 @@ const TYPES = {
   readFeed: 0x8b,
   /** Payload: a `FeedWrite`. It returns a `WriteOutcome`. */
   writeFeed: 0x8c,
+  /** Like `readFeed`, but its page has no posts, so it takes less of the socket's rate limit. */
+  countFeed: 0x8d,
 
   // Relayed between clients. The edge sets the number to the address of the sender's socket.
 
@@ -97,6 +99,8 @@ const TYPES = {
   swept: 0x99,
   /** Payload: a `FeedNews`, for a socket that has read a feed. It precedes the write's `result`. */
   feedNews: 0x9a,
+  /** Payload: `NOTICES` (feeds/notices.ts). They are sent where and when shares are. */
+  notices: 0x9b,
 } as const
 
 /**

@@ -42,6 +42,8 @@ export interface Jobs {
   deletePost(input: RoomFeed & { readonly id: string; readonly number: number }): void
   /** Returns the key of a room's document. */
   grantRoomKey(input: RoomKeyGrant): RoomKey
+  /** Returns the rooms whose current key the user has. */
+  listHeldRooms(input: { readonly userId: string }): string[]
   /** Rotates the keys that the user has, except for those that `keep` still allows. */
   revokeAllRoomKeys(input: {
     readonly userId: string
@@ -75,7 +77,7 @@ interface RoomKeyGrant extends RoomKeyRequest {
   readonly room: string
   readonly userId: string | undefined
   readonly role: RoomKey['role']
-  /** Pays for creating the room's document, or for a rotation that this user has caused. */
+  /** Pays for creating the room's document. */
   readonly payer: Payer
 }
 

@@ -4,13 +4,16 @@
 // A rotation costs every other user of the room a request, and permanently adds about 7 kB to the
 // document's member list, so one user must not be able to cause many. Each rotation therefore adds
 // to the user's debt in that room, which the passing of time pays off. Too much debt first delays
-// the rotations that can wait, and then the user's next key. Across rooms, the limit is the user's
-// daily allowance, which is charged when the user asks for the next key.
+// the rotations that can wait, and then the user's next key.
+//
+// The user also has one debt across all rooms, which delays every new key once it is too large. One
+// change adds at most a day to it, however many keys the user has. So removing a device is always
+// affordable, but removing one after another is not.
 //
 // A rotation that the application's server has asked for costs the user nothing.
 
 import { isReadOnly, matches, type RoomAccess } from '../../core/access/access.ts'
-import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
+import { DAY_MS, HOUR_MS, SECOND_MS } from '../../core/base/units.ts'
 import type { GroupRole } from '../documents/entry.ts'
 import type { RoomKeyName } from '../documents/room-key.ts'
 
@@ -20,6 +23,8 @@ export const ROTATION_INTERVAL_MS = 6 * HOUR_MS
 export const UNDELAYED_ROTATIONS_MAX = 3
 /** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
 export const UNPAID_ROTATIONS_MAX = 10
+/** Across rooms, a day pays off about a thousand rotations, or one change that causes more. */
+const TOTAL_DEBT_MS = { perRotation: 90 * SECOND_MS, perChangeMax: DAY_MS, max: 7 * DAY_MS }
 /** A rotation that is only a precaution waits this long, so that a room needs few of them. */
 export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 
@@ -91,20 +96,31 @@ export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): Key
   return isPromotion ? { ...before, role } : before
 }
 
-/** Returns how long the user must wait for a key, or 0. */
+/** Returns how long the user must wait for a key because of the debt in its room, or 0. */
 export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): number {
-  const unpaidMax = holder?.isRecovering ? 2 * UNPAID_ROTATIONS_MAX : UNPAID_ROTATIONS_MAX
-  const allowedAtMs = debtFallsToAtMs(holder?.paidUntilMs ?? 0, unpaidMax)
-  return Math.max(0, allowedAtMs - nowMs)
+  return waitForDebtMs(holder, UNPAID_ROTATIONS_MAX * ROTATION_INTERVAL_MS, nowMs)
 }
 
-/** True if the user has caused a rotation, and that rotation has since taken place. */
-export function owesStorageCharge(
-  holder: KeyHolder | undefined,
-  currentGeneration: string | undefined,
-) {
-  const isCausedByUser = holder?.caused === 'precaution' || holder?.caused === 'rotation'
-  return isCausedByUser && holder.generation !== currentGeneration
+/** Returns how long the user must wait for any new key because of the debt across rooms, or 0. */
+export function totalWaitMs(total: KeyHolder | undefined, nowMs: number): number {
+  return waitForDebtMs(total, TOTAL_DEBT_MS.max, nowMs)
+}
+
+function waitForDebtMs(debtor: KeyHolder | undefined, debtMaxMs: number, nowMs: number): number {
+  const { paidUntilMs = 0, isRecovering = false } = debtor ?? {}
+  return Math.max(0, paidUntilMs - (isRecovering ? 2 : 1) * debtMaxMs - nowMs)
+}
+
+/**
+ * Adds the rotations that one change has caused to the user's debt across rooms. That is kept in
+ * a record that names no key, so that it recovers and becomes obsolete like the others.
+ */
+export function chargeTotal(total: KeyHolder | undefined, rotations: number, nowMs: number) {
+  const { paidUntilMs = 0, isRecovering = false } = total ?? {}
+  const addedMs = Math.min(rotations * TOTAL_DEBT_MS.perRotation, TOTAL_DEBT_MS.perChangeMax)
+
+  const debt = { paidUntilMs: Math.max(paidUntilMs, nowMs) + addedMs, isRecovering }
+  return { generation: '', role: 'read', caused: undefined, ...debt } satisfies KeyHolder
 }
 
 /** True if the record can be deleted, because its key is out of use and its debt is paid off. */

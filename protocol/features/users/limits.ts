@@ -1,5 +1,6 @@
 // The limits of the user directory.
 
+import type { Rate } from '../../core/base/token-bucket.ts'
 import { KIB } from '../../core/base/units.ts'
 
 /**
@@ -22,10 +23,16 @@ export const RESERVE_AFTER_REPLACEMENT_MS = 600_000
 
 /**
  * In how many Durable Objects a user can have sockets at once. Further sockets are closed with
- * `edge-busy`. A revocation calls each object at most twice, and the Free plan allows a thousand
- * calls.
+ * `too-many-open`. A revocation calls each object at most twice, and the Free plan allows a thousand calls.
  */
-export const OBJECTS_PER_USER_MAX = 400
+export const OBJECTS_PER_USER_MAX = 480
+/** One login can take this many of those, so that it cannot keep the user's other devices out. */
+export const OBJECTS_PER_LOGIN_MAX = 400
+/**
+ * How fast a user's sockets can move on to other objects, each of which writes a row. This allows
+ * for 5,000 rooms with their documents in a day.
+ */
+export const NEW_OBJECTS_RATE: Rate = { perSecond: 10_000 / 86_400, burst: 10_000 }
 
 /** Maximum size of the note that a replacement leaves for the user's other devices. */
 export const NOTE_BYTES_MAX = 4 * KIB

@@ -1,7 +1,6 @@
 // The calls that Workers make to the shards of the user directory, and which shard stores what.
 
 import type { ObjectAddress, TokenInfo, TokenStatus } from '../../core/access/revocation.ts'
-import type { Payer } from '../../core/edge/allowance/payer.ts'
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Applicant, EnrolRefusal, EnrolRequest, Revocations, UserEntry } from './directory.ts'
@@ -28,7 +27,7 @@ interface UserService {
    * Checks the token with which a socket was admitted to another Durable Object. If it is
    * valid, that object is recorded, so that later revocations reach the socket.
    */
-  checkToken(tokenInfo: TokenInfo, object: ObjectAddress, payer: Payer): Promise<TokenStatus>
+  checkToken(tokenInfo: TokenInfo, object: ObjectAddress): Promise<TokenStatus>
   /**
    * Makes the recorded objects check the user's sockets again, which closes the revoked ones.
    * Resolves to the number of objects that could not be reached.

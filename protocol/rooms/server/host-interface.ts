@@ -83,7 +83,7 @@ export type RoomEffect =
    */
   | { readonly kind: 'accept'; readonly member: Member }
   /** Send the joining socket a refusal, then close it. */
-  | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
+  | { readonly kind: 'refuseJoin'; readonly code: RefusalCode; readonly detail?: string }
   | { readonly kind: 'send'; readonly to: Member; readonly frame: Uint8Array }
   /**
    * Send the frame to all other members. If `lossy` is set, skip those that have too many unread

@@ -199,7 +199,10 @@ export class Roster {
     } else {
       const memberCount = this.#makePlaceFor(join.peer)
       if (memberCount >= config.peersMax) {
-        return emit({ kind: 'refuseJoin', code: 'room-full' })
+        const detail = Number.isFinite(memberCount)
+          ? `the room has reached its limit of ${config.peersMax} tabs; wait for a place, or raise ROOM_PEERS_MAX at the edge`
+          : `this user already has ${CONNECTIONS_OF_PEER_MAX} tabs in the room; close one of them, on any device`
+        return emit({ kind: 'refuseJoin', code: 'room-full', detail })
       }
 
       // Forwarding the newcomer's first frame saves it a round trip. In a small room everyone has

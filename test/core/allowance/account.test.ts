@@ -4,17 +4,20 @@ import { describe, expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { Account, isGranted, NOTHING } from '../../../protocol/core/edge/allowance/account.ts'
 import {
-  DAILY_ALLOWANCE,
+  DAILY_ALLOWANCES,
   REFILLS_PER_DAY,
   RESERVE,
 } from '../../../protocol/core/edge/allowance/limits.ts'
+import type { ChargedAccount } from '../../../protocol/core/edge/allowance/payer.ts'
+import { uploadCost } from '../../../protocol/features/attachments/cost.ts'
 
 /** With the account's own row, each draw takes ten rows. */
 const COST = { rows: 9, bytes: 0 }
-const RECOVERY = { mayUseReserve: true }
+const GUEST = { isUser: false, purpose: 'ordinary' } as const
+const RECOVERY = { ...GUEST, purpose: 'recovery' } as const
 
 /** Draws until the account refuses, and returns the number of rows granted. */
-function drain(account: Account, options = { mayUseReserve: false }): number {
+function drain(account: Account, options: Omit<ChargedAccount, 'accountId'> = GUEST): number {
   let rows = 0
   while (isGranted(account.draw(COST, NOTHING, options))) {
     rows += 10
@@ -25,7 +28,7 @@ function drain(account: Account, options = { mayUseReserve: false }): number {
 
 function exhaustedAccount(): Account {
   const account = new Account(undefined, 1, DAY_MS)
-  expect(drain(account)).toBe(DAILY_ALLOWANCE.rows)
+  expect(drain(account)).toBe(DAILY_ALLOWANCES.address.rows)
   return account
 }
 
@@ -34,18 +37,47 @@ it('stays used up until midnight, even after a restart or with a clock that has 
 
   expect(drain(new Account(state, 1, 2 * DAY_MS - 1))).toBe(0)
   expect(drain(new Account(state, 1, DAY_MS - 1))).toBe(0)
-  expect(drain(new Account(state, 1, 2 * DAY_MS))).toBe(DAILY_ALLOWANCE.rows)
+  expect(drain(new Account(state, 1, 2 * DAY_MS))).toBe(DAILY_ALLOWANCES.address.rows)
 })
 
 it('grants more as soon as the operator raises the scale', () => {
-  expect(drain(new Account(exhaustedAccount().state, 3, DAY_MS))).toBe(2 * DAILY_ALLOWANCE.rows)
+  expect(drain(new Account(exhaustedAccount().state, 3, DAY_MS))).toBe(
+    2 * DAILY_ALLOWANCES.address.rows,
+  )
 })
 
 it('keeps a quarter of the allowance from uploads', () => {
   const account = new Account(undefined, 1, 0)
-  while (isGranted(account.drawForUpload(COST, COST))) {}
+  while (isGranted(account.drawForUpload(COST, COST, GUEST))) {}
 
-  expect(drain(account)).toBe(DAILY_ALLOWANCE.rows / 4)
+  expect(drain(account)).toBe(DAILY_ALLOWANCES.address.rows / 4)
+})
+
+it("keeps a quarter of a guest's allowance from automatic writes", () => {
+  const account = new Account(undefined, 1, 0)
+  drain(account, { ...GUEST, purpose: 'automatic' })
+
+  expect(drain(account)).toBe(DAILY_ALLOWANCES.address.rows / 4)
+})
+
+it.each([
+  ['ordinary', DAILY_ALLOWANCES.user.rows],
+  ['automatic', DAILY_ALLOWANCES.automatic.rows],
+] as const)("stops a user's %s writes too", (purpose, rows) => {
+  expect(drain(new Account(undefined, 1, 0), { isUser: true, purpose })).toBe(rows)
+})
+
+it.each([
+  ['a user', true, 149],
+  ['a guest', false, 14],
+])('lets %s upload photos of 4 MB until a limit', (_, isUser, expectedCount) => {
+  const [account, photo] = [new Account(undefined, 1, 0), uploadCost(4_000_000)]
+  let count = 0
+  while (isGranted(account.drawForUpload(photo, photo, { ...GUEST, isUser }))) {
+    count++
+  }
+
+  expect(count).toBe(expectedCount)
 })
 
 describe('the reserve', () => {

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { Account, type Cost } from '../../../protocol/core/edge/allowance/account.ts'
-import { DAILY_ALLOWANCE } from '../../../protocol/core/edge/allowance/limits.ts'
+import { DAILY_ALLOWANCES } from '../../../protocol/core/edge/allowance/limits.ts'
 import { Payments } from '../../../protocol/core/edge/allowance/payments.ts'
 import { findQuotaProblem, quotaError } from '../../../protocol/core/edge/allowance/quota.ts'
 
@@ -19,7 +19,7 @@ describe('advances', () => {
     const [account, calls] = [new Account(undefined, 1, nowMs), { count: 0 }]
     const run = async (_: string, args: readonly unknown[]) => {
       calls.count++
-      return account.draw(args[1] as Cost, args[2] as Cost, { mayUseReserve: false })
+      return account.draw(args[1] as Cost, args[2] as Cost, { isUser: false, purpose: 'ordinary' })
     }
 
     return {
@@ -39,8 +39,8 @@ describe('advances', () => {
       Array.from({ length: 6_000 }, (_, index) => objects[index % 3]?.pay(1, WRITE)),
     )
     const rows = WRITE.rows * results.filter(({ status }) => status === 'fulfilled').length
-    expect(rows).toBeGreaterThan(0.98 * DAILY_ALLOWANCE.rows)
-    expect(rows).toBeLessThanOrEqual(DAILY_ALLOWANCE.rows)
+    expect(rows).toBeGreaterThan(0.98 * DAILY_ALLOWANCES.address.rows)
+    expect(rows).toBeLessThanOrEqual(DAILY_ALLOWANCES.address.rows)
     expect(calls.count).toBeLessThan(200)
     expect(findQuotaProblem((results.at(-1) as PromiseRejectedResult).reason)).toContain(
       'this address',
@@ -65,7 +65,7 @@ describe('advances', () => {
 
   it('pay only for the leading writes of a batch that exceeds the allowance, and reject if the first is refused', async () => {
     const payments = start().newPayments()
-    const large = { ...WRITE, rows: 0.4 * DAILY_ALLOWANCE.rows }
+    const large = { ...WRITE, rows: 0.4 * DAILY_ALLOWANCES.address.rows }
     expect(await payments.payInOrder(1, [large, large, large, WRITE])).toBe(2)
     await expect(payments.payInOrder(1, [large, WRITE])).rejects.toThrow('quota')
   })

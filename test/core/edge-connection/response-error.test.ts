@@ -15,7 +15,7 @@ it.each([
   [403, 'constructor', 'not-allowed'],
   [404, 'not-found', 'version-mismatch'],
   [404, 'no-such-mailbox', 'not-allowed'],
-  [429, 'rate-limited', 'edge-unreachable'],
+  [429, 'rate-limited', 'rate-limited'],
   [429, 'quota', 'quota'],
   [500, 'internal', 'edge-unreachable'],
 ])("reports status %i with '%s' as %s, with the edge's code and delay", (status, cause, code) => {

@@ -70,6 +70,8 @@ const CODES_EVER = {
     26: 'device-removed',
     27: 'identity-foreign',
     30: 'quota',
+    31: 'too-many-open',
+    32: 'too-many-opened',
   },
   state: { 1: 'connected', 2: 'reconnecting', 3: 'closed', 4: 'timeout', 5: 'revoked' },
   rejection: { 1: 'not-in-room', 2: 'not-allowed', 3: 'invalid', 4: 'overloaded', 5: 'unwanted' },

@@ -12,7 +12,7 @@ it.each([
   [403, '<html>', 'edge-unreachable'],
   [403, refusal('forbidden'), 'not-allowed'],
   [404, refusal('not-found'), 'version-mismatch'],
-  [429, refusal('rate-limited'), 'edge-unreachable'],
+  [429, refusal('rate-limited'), 'rate-limited'],
   [503, refusal('quota'), 'quota'],
 ])('reports status %i with %s as %s', async (status, body, code) => {
   const fetch = async () => new Response(body, { status })

@@ -13,6 +13,7 @@ import {
   readMemberRecord,
   readRole,
 } from '../../../protocol/features/documents/entry.ts'
+import { NOTICES } from '../../../protocol/features/documents/feeds/notices.ts'
 import {
   describePost,
   FEED_NEWS,
@@ -110,6 +111,7 @@ export const decoders: Decoders = {
     feedNews: ofCodec(FEED_NEWS),
     postBody: (body) => describePost({ body, author: {}, postedAtMs: 0 } as OpenedPost),
   },
+  'protocol/features/documents/feeds/notices.ts': { notices: ofCodec(NOTICES) },
   'protocol/features/documents/acl.ts': { acl: aclAfter },
   'protocol/features/documents/shares.ts': { share: ofCodec(SHARE) },
   'client/features/documents/document-url.ts': {

@@ -153,7 +153,83 @@ const holdNextOffer = (page: Page) =>
     return hold
   })
 
+/** Records the page's connections from now on. */
+const watchConnections = (page: Page) =>
+  page.evaluateHandle(() => {
+    const connections: RTCPeerConnection[] = []
+    globalThis.RTCPeerConnection = class extends RTCPeerConnection {
+      constructor(configuration?: RTCConfiguration) {
+        super(configuration)
+        connections.push(this)
+      }
+    }
+
+    return connections
+  })
+
+describe("a video's resolution", () => {
+  /** Resolves to a function that reads by how much Ada's connected calls scale her video down. */
+  async function shareVideo(room: string, contentHint: string) {
+    const ada = await join('Ada', room)
+    const connections = await watchConnections(ada)
+    await ada.evaluate(async (contentHint) => {
+      const stream = await navigator.mediaDevices.getUserMedia({ video: { width: 160 } })
+      Object.assign(stream.getVideoTracks()[0] as MediaStreamTrack, { contentHint })
+      call.share(stream)
+    }, contentHint)
+
+    return () =>
+      connections.evaluate((all) =>
+        all
+          .filter(({ connectionState }) => connectionState === 'connected')
+          .flatMap((connection) => connection.getSenders())
+          .map((sender) => sender.getParameters().encodings[0])
+          .map((it) => `${it?.scaleResolutionDownBy?.toFixed(1)} at ${it?.maxBitrate}`),
+      )
+  }
+
+  it('falls only with the members who are in the call', async () => {
+    const room = newRoom()
+    const [, bystander] = [await join('Bob', room), await joinWithoutCall('Cy', room)]
+    const readScaling = await shareVideo(room, '')
+    await expect.poll(readScaling).toEqual(['1.0 at 3000000'])
+
+    await openCall(bystander)
+    await expect.poll(readScaling).toEqual(['1.4 at 1500000', '1.4 at 1500000'])
+  })
+
+  it('stays whole for a screen', async () => {
+    const room = newRoom()
+    await Promise.all([join('Bob', room), join('Cy', room)])
+    const readScaling = await shareVideo(room, 'detail')
+
+    await expect.poll(readScaling).toEqual(['1.0 at 1500000', '1.0 at 1500000'])
+  })
+})
+
 describe('a call', () => {
+  it('does not grow its offers when a camera is switched off and on', async () => {
+    const room = newRoom()
+    const [ada, bob] = [await join('Ada', room), await join('Bob', room)]
+    const connections = await watchConnections(ada)
+    const countSections = () =>
+      connections.evaluate((all) =>
+        Math.max(...all.map((it) => it.localDescription?.sdp.match(/^m=/gm)?.length ?? 0)),
+      )
+
+    const ended: string[] = []
+    for (let round = 0; round < 8; round++) {
+      await share(ada)
+      await sees(bob, ['Ada', ...ended])
+      await ada.evaluate(() => participant.end())
+      ended.push('Ada ended')
+      await sees(bob, ended)
+    }
+
+    // Each of the first three rounds may have left a section for audio and one for video.
+    expect(await countSections()).toBeLessThanOrEqual(6)
+  })
+
   it('carries audio and video in both directions until it ends, even after a network change', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room)]

@@ -13,7 +13,7 @@ async function readLate(handler: () => Promise<Response>) {
   const timeouts = new AbortController()
   vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeouts.signal)
 
-  const request = sendFirstRequest(handler, OPTIONS, 'default/ada')
+  const request = sendFirstRequest(handler, OPTIONS, 'default/ada', new Map())
   await new Promise((resolve) => setImmediate(resolve))
   timeouts.abort(new DOMException('timed out', 'TimeoutError'))
 
@@ -52,7 +52,12 @@ test('starts offline if the handler stays silent', async () => {
 
 test('names the cause if the body of a grant breaks off', async () => {
   const body = new ReadableStream({ pull: (stream) => stream.error(new Error('connection reset')) })
-  const request = sendFirstRequest(async () => new Response(body), OPTIONS, 'default/ada')
+  const request = sendFirstRequest(
+    async () => new Response(body),
+    OPTIONS,
+    'default/ada',
+    new Map(),
+  )
 
   await expect(awaitAnswer(request)).rejects.toThrow('connection reset')
 })

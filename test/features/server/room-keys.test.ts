@@ -1,11 +1,11 @@
 // The backend's records of who has which key of a room's document, with the ACLs faked.
 
-import { expect, it, vi } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { ROTATION_RETRY_MS, RoomKeys } from '../../../client/features/server/member/room-keys.ts'
 import type { RoomAcl } from '../../../client/features/server/member/room-log.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { type Payer, withReserve } from '../../../protocol/core/edge/allowance/payer.ts'
+import type { Payer } from '../../../protocol/core/edge/allowance/payer.ts'
 import type { GroupRole } from '../../../protocol/features/documents/entry.ts'
 import type { RoomKeyName } from '../../../protocol/features/documents/room-key.ts'
 import {
@@ -32,11 +32,10 @@ class Backend {
       host: {
         store: {
           read: (from, to, limit) =>
-            [...this.rows.keys()]
-              .filter((key) => key >= from && key < to)
-              .sort()
-              .slice(0, limit)
-              .map((key) => ({ key, bytes: this.rows.get(key) as Uint8Array })),
+            this.#listKeys(from, to, limit).map((key) => ({
+              key,
+              bytes: this.rows.get(key) as Uint8Array,
+            })),
           write: (changes) => {
             for (const [key, value] of changes) {
               value === undefined ? this.rows.delete(key) : this.rows.set(key, value)
@@ -54,6 +53,7 @@ class Backend {
       wakeAt: (atMs) => {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
       },
+      hasDocument: async (room) => this.acls.has(room),
       withAcl: (room, work) => this.#connect(room, work),
       deriveSeed: async ({ generation }, role) => utf8(`${generation} ${role}`),
     })
@@ -71,6 +71,18 @@ class Backend {
     this.nowMs = this.alarmAtMs
     this.alarmAtMs = Infinity
     await this.keys.rotateDue()
+  }
+
+  #listKeys(from: string, to: string, limit: number | undefined): string[] {
+    // Most reads ask for one key, and some tests have thousands.
+    if (to === `${from} `) {
+      return this.rows.has(from) ? [from] : []
+    }
+
+    return [...this.rows.keys()]
+      .filter((key) => key >= from && key < to)
+      .sort()
+      .slice(0, limit)
   }
 
   async #connect<Result>(room: string, work: (acl: RoomAcl) => Promise<Result>) {
@@ -387,21 +399,73 @@ it('gives the owner keys again after a thief has used up the rotations, up to a 
   expect(await repeatUntilRefused('logins-ended')).toBe(UNPAID_ROTATIONS_MAX)
 })
 
-it('makes the user who caused a rotation pay for the next key, and nobody else', async () => {
-  const backend = new Backend()
-  const chargedFor = async (userId: string) => {
+describe('the allowance', () => {
+  it("is charged for creating a room's document, and only then", async () => {
+    const backend = new Backend()
+    await backend.grant('ada', 'write')
+    await backend.grant('bob', 'read')
+
+    expect(backend.pay.mock.calls).toEqual([[PAYER]])
+  })
+
+  it('is not charged for the first key of a document that the server has written', async () => {
+    const backend = new Backend()
+    backend.acls.set('board', { epoch: 0, roles: [] })
+    await backend.grant('ada', 'read')
+
+    expect(backend.pay).not.toHaveBeenCalled()
+  })
+
+  it('is not charged for the new key after the removal of a device', async () => {
+    const backend = new Backend()
+    await backend.grant('ada', 'write')
+    await backend.keys.revokeEverywhere('ada', 'device-removed')
     backend.pay.mockClear()
-    await backend.grant(userId, 'read')
-    return backend.pay.mock.calls.flat()
+    await backend.grant('ada', 'write')
+
+    expect(backend.pay).not.toHaveBeenCalled()
+  })
+})
+
+describe('the debt across rooms', () => {
+  /** Reads this many rooms and removes a device, until a key is refused. Returns how often. */
+  async function removeUntilRefused(backend: Backend, roomCount: number): Promise<number> {
+    for (let removals = 0; ; removals++) {
+      try {
+        for (let index = 0; index < roomCount; index++) {
+          await backend.grant('eve', 'write', `room ${index}`)
+        }
+      } catch (error) {
+        expect(error).toMatchObject({ code: 'rate-limited' })
+        return removals
+      }
+
+      let progress = await backend.keys.revokeEverywhere('eve', 'device-removed')
+      while (!progress.isDone) {
+        progress = await backend.keys.continueRevocation('eve')
+      }
+    }
   }
 
-  expect(await chargedFor('bob')).toEqual([PAYER])
-  expect(await chargedFor('mallory')).toEqual([])
+  async function startInDebt() {
+    const backend = new Backend()
+    const removals = await removeUntilRefused(backend, 1_200)
+    return { backend, removals }
+  }
 
-  await backend.keys.revokeEverywhere('mallory', 'device-removed')
-  expect(await chargedFor('bob')).toEqual([])
-  expect(await chargedFor('mallory')).toEqual([withReserve(PAYER)])
-  expect(await chargedFor('mallory')).toEqual([])
+  it('allows eight removals in a row however many keys they change, and then one a day', async () => {
+    const { backend, removals } = await startInDebt()
+    backend.nowMs += DAY_MS
+
+    expect([removals, await removeUntilRefused(backend, 1_200)]).toEqual([8, 1])
+  })
+
+  it('lets the real user in once all logins have been ended', async () => {
+    const { backend } = await startInDebt()
+    await backend.keys.revokeEverywhere('eve', 'logins-ended')
+
+    await expect(backend.grant('eve', 'write', 'room 0')).resolves.toBeDefined()
+  })
 })
 
 it('creates no document and hands out no key if the user cannot pay', async () => {
@@ -409,11 +473,6 @@ it('creates no document and hands out no key if the user cannot pay', async () =
   backend.pay.mockThrowOnce(new Error('quota'))
   await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
   expect(backend.acls.size).toBe(0)
-
-  await backend.grant('bob', 'read')
-  await backend.keys.revokeEverywhere('bob', 'device-removed')
-  backend.pay.mockThrowOnce(new Error('quota'))
-  await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
 })
 
 it('writes nothing when a user asks for the same key again', async () => {

@@ -11,6 +11,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { joinBundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
+  MAIL_CONTACT_UNUSED_MS,
   MAIL_ENVELOPE_BYTES_MAX,
   MAIL_INBOX_BYTES_MAX,
   MAIL_PEERS_MAX,
@@ -332,6 +333,40 @@ it('the inbox retains all mail until the first listener is added', async () => {
 })
 
 describe('a client with ten thousand unknown senders', () => {
+  describe('with a table that is full of contacts', () => {
+    /** The oldest contact has distrusted its sessions, as after the removal of a device. */
+    async function fillWithContacts() {
+      const suite = await openSuite()
+      const clock = { dateMs: Date.now() }
+      const [me, storage] = [await newOwner(), memoryStorage()]
+      const state = await MailState.open(suite, me, storage, suite.random(32), () => clock.dateMs)
+
+      const contacts = Array.from({ length: MAIL_PEERS_MAX }, () => peerIdText(suite.random(32)))
+      for (const [index, contact] of contacts.entries()) {
+        const { sessionRecord: blank } = state.getDevice(contact)
+        const sessionRecord = { ...blank, sendsOnlyIfVerified: index === 0 }
+        state.updateDevice(contact, { isContact: true, sessionRecord }, new Map())
+        clock.dateMs += 1
+      }
+
+      const makeRoom = () => state.makeRoom(new Map(), () => undefined)
+      return { state, clock, contacts, makeRoom }
+    }
+
+    it('evicts none that has been used lately', async () => {
+      const { makeRoom } = await fillWithContacts()
+      expect(makeRoom()).toBe(false)
+    })
+
+    it('evicts the one that has been unused the longest, unless it distrusts sessions', async () => {
+      const { state, clock, contacts, makeRoom } = await fillWithContacts()
+      clock.dateMs += MAIL_CONTACT_UNUSED_MS
+
+      expect(makeRoom()).toBe(true)
+      expect(contacts.filter((contact) => !state.knowsDevice(contact))).toEqual([contacts[1]])
+    })
+  })
+
   it('evicts unknown senders to make room for new ones, but neither another user nor a peer that it has written to', async () => {
     const storage = memoryStorage()
     const suite = await openSuite()

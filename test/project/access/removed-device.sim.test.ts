@@ -8,7 +8,7 @@ import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { blacklistClient } from '../../../protocol/features/admin/blacklist/blacklist-cache.ts'
 import { SHORT_COPY_AGE_MS } from '../../../protocol/features/admin/blacklist/limits.ts'
 import { encodeLogEntry, type LogEntry } from '../../../protocol/features/documents/entry.ts'
-import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
+import { OBJECTS_PER_LOGIN_MAX } from '../../../protocol/features/users/limits.ts'
 import { directoryShard } from '../../../protocol/features/users/shards.ts'
 import { listNames, openCopy, SETTLE_MS } from '../../sim/clients/document-copy.ts'
 import {
@@ -133,7 +133,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
   })
 
   const rooms: ReadyRoom[] = []
-  for (let index = 0; index < OBJECTS_PER_USER_MAX + 10; index++) {
+  for (let index = 0; index < OBJECTS_PER_LOGIN_MAX + 10; index++) {
     thief.start((waypost) =>
       waypost.room(`room ${index}`).ready.then(
         (room) => rooms.push(room),
@@ -143,7 +143,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
   }
 
   const connected = () => rooms.filter(({ state }) => state === 'online').length
-  await team.until(() => connected() > OBJECTS_PER_USER_MAX - 10)
+  await team.until(() => connected() > OBJECTS_PER_LOGIN_MAX - 10)
   await team.advance(2 * SECOND)
 
   ignoresRenewals = true

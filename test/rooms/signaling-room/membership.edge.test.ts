@@ -135,7 +135,9 @@ describe('a reconnecting peer', () => {
     )
 
     expect(refused.filter(Boolean).length).toBe(4)
-    expect(tabs[refused.indexOf(true)]?.closed).toMatchObject({ reason: 'room-full' })
+    expect(tabs[refused.indexOf(true)]?.closed).toMatchObject({
+      reason: expect.stringMatching(/^room-full .*close one/),
+    })
     await alice.settled()
     expect(alice.view.members.size).toBe(16)
   })

@@ -120,7 +120,10 @@ describe('refused upgrades', () => {
   it('an upgrade is refused if the room is full, until a member leaves', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 2 }, async () => {
       const [alice, bob] = await pair('full')
-      expect(await refusedFor(await RoomSocket.join('full'))).toEqual(fatal('room-full'))
+      expect(await refusedFor(await RoomSocket.join('full'))).toMatchObject({
+        code: 'room-full',
+        closed: { code: 4005, reason: expect.stringMatching(/^room-full .*ROOM_PEERS_MAX/) },
+      })
       await expect
         .poll(() => runInDurableObject(roomObject('full'), (_, ctx) => ctx.getWebSockets().length))
         .toBe(2)

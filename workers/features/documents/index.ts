@@ -9,6 +9,7 @@ import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
 import { valuesWithPrefix } from '../../../protocol/core/wire/subprotocols.ts'
 import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
+import { deriveCatalogueId } from '../../../protocol/features/documents/crypto/document-id.ts'
 import {
   DOCUMENT_HEADERS,
   READ_SUBPROTOCOL_PREFIX,
@@ -27,7 +28,6 @@ import { attachmentRoutes } from './attachments.ts'
 import {
   DOCUMENT_ROUTE,
   type DocumentContext,
-  deriveCatalogueId,
   getLog,
   getRequestedLog,
   requestedRoom,
@@ -69,7 +69,7 @@ export const documents: EdgeFeature = {
   },
   // The catalogue is the only document that the edge can find from an identity.
   async eraseIdentity(c, peer) {
-    await getLog(c, { id: await deriveCatalogueId(parsePeerId(peer)) }).erase()
+    await getLog(c, { id: await deriveCatalogueId(hash, parsePeerId(peer)) }).erase()
   },
 }
 
@@ -122,8 +122,12 @@ async function openLog(c: DocumentContext): Promise<Response> {
     return refuseUpgrade(c.req.raw, 'bad-request')
   }
 
+  // A client updates its catalogue whenever the user opens a document, which must cost nothing.
+  const { id } = c.req.valid('param')
+  c.set('isAutomatic', id === (await deriveCatalogueId(hash, c.get('pass').subject)))
+
   const headers = {
-    [DOCUMENT_HEADERS.id]: c.req.valid('param').id,
+    [DOCUMENT_HEADERS.id]: id,
     [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
     [DOCUMENT_HEADERS.read]: encodedRead,
   }

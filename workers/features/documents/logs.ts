@@ -3,14 +3,10 @@
 import * as v from 'valibot'
 import type { DocumentLog } from '../../../durable-objects/features/documents/index.ts'
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
-import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import {
-  CATALOGUE_SALT,
-  documentId,
-} from '../../../protocol/features/documents/crypto/document-id.ts'
+import { deriveCatalogueId } from '../../../protocol/features/documents/crypto/document-id.ts'
 import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, Stub } from '../../core/feature.ts'
 import type { RouteContext } from '../../core/route.ts'
@@ -54,7 +50,7 @@ async function requiredScope(c: DocumentContext, peer: Uint8Array): Promise<stri
   }
 
   const { id } = c.req.valid('param')
-  const isOwnCatalogue = id === (await deriveCatalogueId(peer))
+  const isOwnCatalogue = id === (await deriveCatalogueId(hash, peer))
   return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
 }
 
@@ -86,10 +82,6 @@ export function requestedRoom(c: DocumentContext): string | undefined {
   // give access to a document, so the token then has to cover the document's id.
   const { room } = c.req.valid('query')
   return room !== undefined && isReservedName(room) ? undefined : room
-}
-
-export async function deriveCatalogueId(peer: Uint8Array): Promise<string> {
-  return toBase64url(await documentId(hash, peer, CATALOGUE_SALT))
 }
 
 /** False if the caller's token is read-only. An edge without tokens withholds no rights. */

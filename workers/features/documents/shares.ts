@@ -5,13 +5,15 @@ import * as v from 'valibot'
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { equalBytes } from '../../../protocol/core/base/formats/bytes.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { deriveCatalogueId } from '../../../protocol/features/documents/crypto/document-id.ts'
 import { SHARE_BYTES_MAX } from '../../../protocol/features/documents/shares.ts'
+import { hash } from '../../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../../core/feature.ts'
 import { getPayer } from '../../core/payments.ts'
 import { refuse } from '../../core/refusal.ts'
 import { route } from '../../core/route.ts'
 import * as s from '../../core/schema.ts'
-import { DOCUMENT_ROUTE, deriveCatalogueId, getLog, tokenAllowsWriting } from './logs.ts'
+import { DOCUMENT_ROUTE, getLog, tokenAllowsWriting } from './logs.ts'
 
 const SHARE_ROUTE = {
   path: { ...DOCUMENT_ROUTE.path, peer: s.peerId },
@@ -85,5 +87,5 @@ export const shareRoutes: Routes = {
 }
 
 async function getCatalogue(c: EdgeContext, owner: Uint8Array) {
-  return getLog(c, { id: await deriveCatalogueId(owner) })
+  return getLog(c, { id: await deriveCatalogueId(hash, owner) })
 }

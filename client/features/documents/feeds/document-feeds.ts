@@ -97,6 +97,8 @@ export class DocumentFeeds {
   readonly #folder: string
   readonly #storageTurns = new SerialQueue()
   readonly #runs = new SerialQueue()
+  /** A board's thousand feeds share this, or a new post would wait for a read by each. */
+  #waitingLoad: Promise<void> | undefined
   #requests: FeedRequests | undefined
 
   constructor(replica: Replica) {
@@ -169,13 +171,17 @@ export class DocumentFeeds {
 
   /** Takes up the posts that other tabs, or earlier visits, have stored. */
   load(): Promise<void> {
-    return this.#storageTurns.run(async () => {
+    this.#waitingLoad ??= this.#storageTurns.run(async () => {
+      this.#waitingLoad = undefined
+
       for (const [key, bytes] of await this.replica.host.storage.list(this.#folder)) {
         if (!this.pending.has(key)) {
           this.#remember(key, decodeCbor(bytes)[0] as Draft)
         }
       }
     })
+
+    return this.#waitingLoad
   }
 
   /** Resolves once the edge has stored the post. The signal ends only the wait. */

@@ -81,7 +81,8 @@ export class FeedRequests {
   }
 
   async read(request: FeedRead): Promise<OpenedPage> {
-    const send = () => this.#request('readFeed', encode(FEED_READ, request))
+    const kind = request.limit > 0 ? 'readFeed' : 'countFeed'
+    const send = () => this.#request(kind, encode(FEED_READ, request))
     const shortestLane = this.#lanes.reduce((a, b) => (b.size < a.size ? b : a))
     const page = decode(FEED_PAGE, await (request.limit > 0 ? shortestLane.run(send) : send()))
     this.#self = page.self
@@ -141,7 +142,10 @@ export class FeedRequests {
     return outcome
   }
 
-  async #request(kind: 'readFeed' | 'writeFeed', request: Uint8Array): Promise<Uint8Array> {
+  async #request(
+    kind: 'readFeed' | 'countFeed' | 'writeFeed',
+    request: Uint8Array,
+  ): Promise<Uint8Array> {
     const frame = documentFrame(kind, 0, request)
     const { result, payload } = await this.connection.request(frame, kind === 'readFeed')
 

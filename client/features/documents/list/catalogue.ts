@@ -13,11 +13,13 @@
 //   erased   it is deleted, and this device has no copy of it
 
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
-import { tryDecode } from '../../../../protocol/core/base/formats/basic-codecs.ts'
+import { encode, tryDecode } from '../../../../protocol/core/base/formats/basic-codecs.ts'
+import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { lazy } from '../../../../protocol/core/base/promises.ts'
 import { open } from '../../../../protocol/core/crypto/hpke.ts'
 import { HISTORY_DAYS } from '../../../../protocol/features/documents/background-sync.ts'
+import { NOTICES, type PostNotice } from '../../../../protocol/features/documents/feeds/notices.ts'
 import { UNDELETE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
 import {
   SHARE,
@@ -35,8 +37,9 @@ import { FOLDERS } from '../storage/keys.ts'
 import type { Doc, YMap } from '../yjs.ts'
 import type { CatalogueItem, CatalogueNote } from './notes.ts'
 
-/** Where the decrypted shares are stored, so that they are listed offline too. */
+/** Where the decrypted shares and the notices of posts are stored, to be listed offline too. */
 const SHARES_KEY = 'shares'
+const NOTICES_KEY = 'notices'
 
 export interface ReceivedShare {
   readonly document: string
@@ -62,6 +65,7 @@ interface DocumentListing {
 }
 
 export interface CatalogueContents extends DocumentListing {
+  readonly notices: ReadonlyMap<string, PostNotice>
   /** True once the catalogue of the identity that this one has replaced has been copied into it. */
   readonly isInherited: boolean
   readonly status: SyncStatus
@@ -163,11 +167,12 @@ export async function deleteShare(
 
 export class Catalogue {
   readonly replica: Replica
-  /** Called when a share arrives or is deleted. */
+  /** Called when a share or a notice arrives, or a share is deleted. */
   onSharesChange = (): void => {}
 
   readonly #documents: OpenDocuments
   readonly #sharesByKey = new Map<string, Share>()
+  readonly #noticesById = new Map<string, PostNotice>()
   /** The shares that we have asked the edge to delete, so that we ask only once. */
   readonly #requestedDeletions = new Set<string>()
 
@@ -175,8 +180,12 @@ export class Catalogue {
     const access = await derivePrivateAccess(documents.host, 'catalogue')
     const replica = await documents.load(access, {
       shares: {
-        onConnecting: () => catalogue.#sharesByKey.clear(),
-        onShare: (payload) => catalogue.#receiveShare(payload),
+        onConnecting: () => {
+          catalogue.#sharesByKey.clear()
+          catalogue.#noticesById.clear()
+        },
+        onFrame: ({ kind, payload }) =>
+          kind === 'share' ? catalogue.#receiveShare(payload) : catalogue.#receiveNotices(payload),
       },
     })
 
@@ -227,7 +236,7 @@ export class Catalogue {
       await inherit(this.#documents, replica)
     }
 
-    const shares = await this.#readShares()
+    const [shares, notices] = await Promise.all([this.#readShares(), this.#readNotices()])
     const allItems = new Map(getItems(doc))
     const erasedIds = await this.#findErasedIds(allItems)
     const listing = buildListing(allItems, shares, erasedIds)
@@ -248,7 +257,7 @@ export class Catalogue {
 
     const { status } = replica
     const hasEdgeAnswered = status.isSynced || status.problem !== undefined
-    return { ...listing, items, isInherited: isInherited(doc), status, hasEdgeAnswered }
+    return { ...listing, items, notices, isInherited: isInherited(doc), status, hasEdgeAnswered }
   }
 
   /** Finds the documents that are reported as deleted, and of which this device has no copy. */
@@ -277,6 +286,28 @@ export class Catalogue {
     }
 
     this.onSharesChange()
+  }
+
+  #receiveNotices(payload: Uint8Array): void {
+    for (const notice of tryDecode(NOTICES, payload) ?? []) {
+      this.#noticesById.set(notice.document, notice)
+    }
+
+    this.onSharesChange()
+  }
+
+  /** Like the shares, these are the stored ones until the socket has delivered all of them. */
+  async #readNotices(): Promise<Map<string, PostNotice>> {
+    const { storage } = this.replica.host
+    const received = this.replica.status.isSynced ? [...this.#noticesById.values()] : undefined
+    const stored = (await storage.get(NOTICES_KEY)) ?? encode(NOTICES, [])
+
+    const bytes = received ? encode(NOTICES, received) : stored
+    if (!equalBytes(bytes, stored)) {
+      await storage.commit(new Map([[NOTICES_KEY, bytes]]))
+    }
+
+    return new Map(tryDecode(NOTICES, bytes)?.map((notice) => [notice.document, notice]))
   }
 
   /**

@@ -9,6 +9,7 @@ import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import type { PostNotice } from '../../../../protocol/features/documents/feeds/notices.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -135,11 +136,20 @@ function createListReporter(catalogue: Catalogue, stopped: AbortSignal, listener
 /**
  * The shares come first, newest first, and then the other documents, most recently opened first.
  */
-function toList({ items, pendingShares }: CatalogueContents): ListedDocument[] {
+function toList({ items, pendingShares, notices }: CatalogueContents): ListedDocument[] {
   const shared = [...pendingShares.values()].reverse().map(describeShare)
   const others = sortVisible(items).map(([id, item]) => describeItem(id, item))
 
-  return [...shared, ...others]
+  return [...shared, ...others].map((listed) => withNewestPost(listed, notices.get(listed.id)))
+}
+
+function withNewestPost(listed: ListedDocument, notice: PostNotice | undefined): ListedDocument {
+  if (notice === undefined) {
+    return listed
+  }
+
+  const { feed, number, postedAtMs } = notice
+  return { ...listed, newestPost: { feed, number, postedAt: new Date(postedAtMs) } }
 }
 
 function toDeletedList({ recentlyDeleted }: CatalogueContents): ListedDocument[] {

@@ -5,6 +5,8 @@
 import { concat, equalBytes, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
 import { encode } from '../../../../protocol/core/base/formats/codec.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { SerialQueue, sleep } from '../../../../protocol/core/base/promises.ts'
+import { FULL_BUCKET, overdraw, take } from '../../../../protocol/core/base/token-bucket.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../../../protocol/core/reconnecting-socket/types.ts'
 import {
@@ -29,6 +31,7 @@ import {
 } from '../../../../protocol/features/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../../../protocol/features/documents/limits.ts'
 import { type Refusal, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
+import { countTokens, REQUEST_RATE } from '../../../../protocol/features/documents/socket-rate.ts'
 import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
 import { type EdgeAccess, type FeatureSocket, nowMs } from '../../../host/index.ts'
 import type { Membership } from '../members/membership.ts'
@@ -38,7 +41,7 @@ const PING_INTERVAL_MS = 10_000
 const ANSWER_TIMEOUT_MS = 15_000
 
 /** If the socket ends for one of these reasons, the client tries again later. */
-const TEMPORARY_ENDS: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
+const TEMPORARY_ENDS: readonly SocketEnd[] = ['superseded', 'pass-refused']
 
 /**
  * How many parts of a blob we request at once. The edge closes a socket that leaves much more than
@@ -169,6 +172,10 @@ export class LogConnection {
   /** The edge answers requests in their order. */
   readonly #requests: PromiseWithResolvers<Response>[] = []
 
+  /** Our copy of the edge's token bucket for this socket, and the requests that wait for it. */
+  #bucket = FULL_BUCKET
+  readonly #paced = { counts: new SerialQueue(), others: new SerialQueue() }
+
   /** A `read` is answered by a page or a denial. */
   #isReading = false
 
@@ -194,7 +201,10 @@ export class LogConnection {
    * it allows time for a large answer.
    */
   send(frame: Uint8Array, expectsPage = false): void {
-    if (parseDocumentFrame(frame)?.kind === 'read') {
+    const parsed = parseDocumentFrame(frame) as DocumentFrame
+    this.#bucket = overdraw(this.#bucket, REQUEST_RATE, countTokens(parsed), nowMs())
+
+    if (parsed.kind === 'read') {
       this.#isReading = true
       this.#lastRequest = { sentAtMs: nowMs() }
     }
@@ -238,14 +248,25 @@ export class LogConnection {
     }
   }
 
+  /** Waits as long as the edge's rate limit requires. A board's badges delay no other request. */
   async request(frame: Uint8Array, expectsPage?: boolean): Promise<Response> {
-    this.#throwIfClosed()
-
+    const parsed = parseDocumentFrame(frame) as DocumentFrame
     const request = Promise.withResolvers<Response>()
-    this.#requests.push(request)
-    this.#lastRequest = { sentAtMs: nowMs() }
-    this.send(frame, expectsPage)
 
+    const sendWhenAllowed = async () => {
+      const permit = take(this.#bucket, REQUEST_RATE, countTokens(parsed), nowMs())
+      if (!permit.ok && this.isOpen) {
+        await sleep(permit.retryAfterMs)
+      }
+
+      this.#throwIfClosed()
+      this.#requests.push(request)
+      this.#lastRequest = { sentAtMs: nowMs() }
+      this.send(frame, expectsPage)
+    }
+
+    const queue = this.#paced[parsed.kind === 'countFeed' ? 'counts' : 'others']
+    queue.run(sendWhenAllowed).catch(request.reject)
     return request.promise
   }
 

@@ -17,6 +17,7 @@ import {
   getExtensions,
   loadCode,
   type Resource,
+  TIMER_MAX_MS,
 } from '../../../host/index.ts'
 import type { DocumentMember, DocumentMembers, PrivateDocumentEvents, Role } from '../api.ts'
 import { formatUrl, parseUrl } from '../document-url.ts'
@@ -25,6 +26,9 @@ import type { Replica } from '../replica.ts'
 import type { AclChanges } from './acl-changes.ts'
 
 const INVITATION_SEED_BYTES = 32
+
+/** Further calls of `add()` wait, because each makes several requests that have a rate limit. */
+const ADDS_IN_FLIGHT = 4
 
 /** How long `delete()` waits for the shares to be withdrawn. That goes on in the background. */
 const WITHDRAW_WAIT_MS = 5_000
@@ -48,6 +52,8 @@ export class MemberList implements DocumentMembers {
   readonly #lookedUpIds = new Set<string>()
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
   readonly #lookups = new SerialQueue()
+
+  readonly #addLanes = Array.from({ length: ADDS_IN_FLIGHT }, () => new SerialQueue())
 
   #userIdsJson = ''
 
@@ -113,7 +119,19 @@ export class MemberList implements DocumentMembers {
   // ---- adding -----------------------------------------------------------------------------------
 
   add(who: MemberArgument, role: Role, options?: CallOptions): Promise<void> {
-    return this.#replica.runCall('add', (limits) => this.#add(who, role, limits), options)
+    const replica = this.#replica
+
+    // The default timeout begins with a call's turn, because a department can take minutes.
+    const waitAndAdd = ({ signal }: { signal: AbortSignal }) => {
+      const add = (limits: CallOptions) => this.#add(who, role, limits)
+      const shortestLane = this.#addLanes.reduce((a, b) => (b.size < a.size ? b : a))
+      return shortestLane.run(() => replica.runCall('add', add, { ...options, signal }))
+    }
+
+    return replica.runCall('add', waitAndAdd, {
+      ...options,
+      timeoutMs: options?.timeoutMs ?? TIMER_MAX_MS,
+    })
   }
 
   async #add(who: MemberArgument, role: Role, limits: CallOptions): Promise<void> {

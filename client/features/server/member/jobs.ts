@@ -68,6 +68,7 @@ export const JOBS: Implementations = {
   deletePost: feedJob(deletePost),
 
   grantRoomKey: (context, request) => getRoomKeys(context).grant(request),
+  listHeldRooms: async (context, { userId }) => getRoomKeys(context).listHeldRooms(userId),
   revokeAllRoomKeys: (context, { userId, cause, keep }) =>
     getRoomKeys(context).revokeEverywhere(userId, cause, keep),
   continueRevocation: (context, { userId }) => getRoomKeys(context).continueRevocation(userId),
@@ -235,6 +236,7 @@ const getRoomKeys = oncePer(
       nowMs: wallClockMs,
       runCharged: (task) => context.host.runCharged(task),
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
+      hasDocument: (room) => context.withSession(({ waypost }) => RoomLog.exists(waypost, room)),
       withAcl: (room, work) =>
         context.withSession(async ({ waypost }) => {
           const log = await RoomLog.open(waypost, room, 'acl')

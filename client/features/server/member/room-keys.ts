@@ -15,7 +15,6 @@ import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/error
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
-import { withReserve } from '../../../../protocol/core/edge/allowance/payer.ts'
 import type { Charge } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { GroupRole } from '../../../../protocol/features/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../../../protocol/features/documents/room-key.ts'
@@ -29,10 +28,11 @@ import {
   type AccessChange,
   afterChange,
   afterGrant,
+  chargeTotal,
   grantWaitMs,
   isSameRecord,
-  owesStorageCharge,
   type RevocationCause,
+  totalWaitMs,
 } from '../../../../protocol/features/server/key-holders.ts'
 import { type HolderRecord, type Intent, RoomKeyRecords } from './room-key-records.ts'
 import type { RoomAcl, RoomEpoch } from './room-log.ts'
@@ -58,10 +58,10 @@ const REREAD_INTERVAL_MS = 10_000
  * them. Creating a room's document writes the document's object, and its list of members both there
  * and in the backend.
  */
-const COSTS = {
-  room: { rows: 32, bytes: 64 * KIB },
-  rotation: { rows: 24, bytes: 32 * KIB },
-}
+const NEW_DOCUMENT_COST = { rows: 32, bytes: 64 * KIB }
+
+/** The user's debt across rooms is recorded under this name, which no room can have. */
+const ALL_ROOMS = ''
 
 /** The user's token is valid, but allows no role in the room. */
 const TOKEN_WITHOUT_ACCESS: AccessChange = { kind: 'newToken', role: 'none' }
@@ -77,6 +77,8 @@ export interface RoomKeyPorts {
   nowMs(): number
   /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
   wakeAt(atMs: number): void
+  /** Resolves to true if the room's document exists, as it does once the server has used it. */
+  hasDocument(room: string): Promise<boolean>
   withAcl<Result>(room: string, work: (acl: RoomAcl) => Promise<Result>): Promise<Result>
   readonly runCharged: BackendHost['runCharged']
   /** Resolves to the secret from which the users with this role derive their keys. */
@@ -98,13 +100,20 @@ export class RoomKeys {
   }
 
   /**
-   * Resolves to the room's key for a role. A room's first key, and the first key after a rotation
-   * that this user has caused, are charged to the request's `payer`.
+   * Resolves to the room's key for a role. If that creates the room's document, the request's
+   * `payer` is charged for it.
    */
   grant(request: GrantRequest): Promise<RoomKey> {
     return this.#ports.runCharged((charge) =>
       this.#runExclusively(request.room, () => this.#grant(request, charge)),
     )
+  }
+
+  listHeldRooms(userId: string): string[] {
+    return this.#records
+      .holders(userId)
+      .filter(({ room, generation }) => generation === this.#records.room(room)?.generation)
+      .map(({ room }) => room)
   }
 
   /**
@@ -177,9 +186,8 @@ export class RoomKeys {
 
   async #grant(request: GrantRequest, charge: Charge): Promise<RoomKey> {
     const { room, userId, role, payer } = request
-    const isNewRoom = this.#records.room(room) === undefined
-    if (isNewRoom) {
-      charge(payer, COSTS.room)
+    if (this.#records.room(room) === undefined && !(await this.#ports.hasDocument(room))) {
+      charge(payer, NEW_DOCUMENT_COST)
     }
 
     await this.#scheduleAllIfRestored()
@@ -196,12 +204,6 @@ export class RoomKeys {
 
     const epoch = await this.#ensureCurrentEpoch(request)
     const holder = this.#records.holder(userId, room)
-    if (!isNewRoom && owesStorageCharge(holder, epoch.generation)) {
-      // Removing a stolen device rotates the key, and that device may have used up the user's
-      // allowance. The user must still get the new key, so this may draw on the reserve.
-      charge(withReserve(payer), COSTS.rotation)
-    }
-
     this.#recordGrant(userId, room, holder, { generation: epoch.generation, role })
     return this.#deriveKey(epoch, role)
   }
@@ -229,10 +231,17 @@ export class RoomKeys {
   }
 
   #checkRate(userId: string, room: string): void {
+    const nowMs = this.#ports.nowMs()
     const holder = this.#records.holder(userId, room)
-    const retryAfterMs = grantWaitMs(holder, this.#ports.nowMs())
+    const hasKey =
+      holder !== undefined && holder.generation === this.#records.room(room)?.generation
+
+    const inRoomMs = grantWaitMs(holder, nowMs)
+    const inTotalMs = hasKey ? 0 : totalWaitMs(this.#records.holder(userId, ALL_ROOMS), nowMs)
+    const retryAfterMs = Math.max(inRoomMs, inTotalMs)
     if (retryAfterMs > 0) {
-      const message = "this user has caused too many rotations of the room's key"
+      const keys = inRoomMs > inTotalMs ? "this room's key" : "their rooms' keys"
+      const message = `this user has caused too many changes of ${keys}, as by removing devices`
       throw new WaypostError('rate-limited', message, { retryAfterMs })
     }
   }
@@ -260,6 +269,7 @@ export class RoomKeys {
     const nowMs = this.#ports.nowMs()
     const changedHolders: HolderRecord[] = []
     const intents: Intent[] = []
+    let chargedCount = 0
 
     for (const before of this.#records.holders(userId, onlyRoom)) {
       const { room } = before
@@ -267,6 +277,7 @@ export class RoomKeys {
       const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
       if (!isSameRecord(holder, before)) {
         changedHolders.push({ ...holder, room })
+        chargedCount += Number(holder.paidUntilMs > before.paidUntilMs)
       }
 
       if (rotateAtMs !== undefined) {
@@ -274,6 +285,12 @@ export class RoomKeys {
         const atMs = Math.min(rotateAtMs, earlier?.atMs ?? Infinity)
         intents.push({ ...earlier, room, atMs })
       }
+    }
+
+    if (chargedCount > 0) {
+      const isTotal = ({ room }: HolderRecord) => room === ALL_ROOMS
+      const total = changedHolders.find(isTotal) ?? this.#records.holder(userId, ALL_ROOMS)
+      changedHolders.push({ ...chargeTotal(total, chargedCount, nowMs), room: ALL_ROOMS })
     }
 
     this.#scheduleWakeUp(intents)

@@ -56,6 +56,7 @@ import {
   type DocumentAccess,
   derivePrivateAccess,
   getDocumentEdge,
+  hasCopy,
 } from '../../documents/access.ts'
 import { FeedRequests } from '../../documents/feeds/requests.ts'
 import {
@@ -105,6 +106,13 @@ type Work<Result> = (connection: LogConnection, signal: AbortSignal) => Result |
 /** Derives the secret that the backend gives to the users who have this role in this epoch. */
 export function groupSeed(waypost: Waypost, { generation }: RoomEpoch, role: GroupRole) {
   return getFeatureHost(waypost, 'documents').self.secret(`group ${role} ${generation}`)
+}
+
+/** `index` counts the room's documents that were deleted for good. */
+function deriveAccess(host: FeatureHost, room: string, index: number): Promise<DocumentAccess> {
+  // The document's id is derived from this text, so its wording must never change.
+  const label = index > 0 ? `successor ${index} of room ${room}` : `room ${room}`
+  return derivePrivateAccess(host, label)
 }
 
 export class RoomLog {
@@ -165,9 +173,7 @@ export class RoomLog {
     const storedCount = await host.storage.get(countKey)
 
     for (let index = storedCount ? decode(u64, storedCount) : 0; ; index++) {
-      // The document's id is derived from this text, so its wording must never change.
-      const label = index > 0 ? `successor ${index} of room ${room}` : `room ${room}`
-      const access = await derivePrivateAccess(host, label)
+      const access = await deriveAccess(host, room, index)
       const log = new RoomLog(host, { ...access, room: { name: room } }, purpose)
       log.#isSuccessor = index > 0
 
@@ -183,6 +189,13 @@ export class RoomLog {
 
       await host.storage.commit(new Map([[countKey, encode(u64, index + 1)]]))
     }
+  }
+
+  /** Resolves to true if the room has ever had a document. It goes by our own storage. */
+  static async exists(waypost: Waypost, room: string): Promise<boolean> {
+    const host = getFeatureHost(waypost, 'documents')
+    const { id } = await deriveAccess(host, room, 0)
+    return hasCopy(host, toBase64url(id))
   }
 
   private constructor(host: FeatureHost, access: DocumentAccess, purpose: Purpose) {

@@ -7,7 +7,8 @@
 // thief could use that up too, so it is refilled when the thief is signed out.
 
 import { DAY_MS } from '../../base/units.ts'
-import { DAILY_ALLOWANCE, REFILLS_PER_DAY, RESERVE, UPLOAD_SHARE_MAX } from './limits.ts'
+import { DAILY_ALLOWANCES, REFILLS_PER_DAY, RESERVE, UPLOAD_SHARE_MAX } from './limits.ts'
+import type { ChargedAccount } from './payer.ts'
 
 export interface Cost {
   /** Written rows as Cloudflare counts them, including those that delete the data later. */
@@ -77,6 +78,14 @@ function refusal(problem: string, advice = 'raise ALLOWANCE_SCALE, or wait until
   return { exhausted: `the daily allowance of this address or user ${problem}; ${advice}` }
 }
 
+/** Who draws on an account, and what for. */
+type Drawer = Pick<ChargedAccount, 'isUser' | 'purpose'>
+
+/** Names the account in the ledger. A user has a second one for automatic writes. */
+export function accountName({ accountId, isUser, purpose }: ChargedAccount): string {
+  return isUser && purpose === 'automatic' ? `${accountId}/automatic` : `${accountId}`
+}
+
 export class Account {
   /** A change replaces this value, which the host must then store before it answers. */
   state: AccountState
@@ -91,19 +100,19 @@ export class Account {
   }
 
   /** Grants the cost if the allowance covers it, and the advance too if it covers both. */
-  draw(cost: Cost, wantedAdvance: Cost, { mayUseReserve }: { mayUseReserve: boolean }): Draw {
+  draw(cost: Cost, wantedAdvance: Cost, drawer: Drawer): Draw {
     const needed = plus(cost, ACCOUNT_ROW)
 
     for (const advance of [wantedAdvance, NOTHING]) {
       const charged = plus(needed, advance)
       const used = plus(this.state.used, charged)
-      if (covers(this.#scaled(DAILY_ALLOWANCE), used)) {
+      if (covers(this.#findLimit(drawer), used)) {
         this.state = { ...this.state, used }
         return { advance, charged }
       }
     }
 
-    if (!mayUseReserve) {
+    if (drawer.purpose !== 'recovery') {
       return refusal('is used up')
     }
 
@@ -121,8 +130,11 @@ export class Account {
    * part and those still to come. An upload that cannot finish thus fails at its start. Without a
    * cost, this only checks.
    */
-  drawForUpload(remaining: Cost, cost: Cost | undefined): Draw {
-    const uploadLimit = this.#scaled(DAILY_ALLOWANCE, UPLOAD_SHARE_MAX)
+  drawForUpload(remaining: Cost, cost: Cost | undefined, { isUser }: Drawer): Draw {
+    const uploadLimit = this.#scaled(
+      DAILY_ALLOWANCES[isUser ? 'user' : 'address'],
+      UPLOAD_SHARE_MAX,
+    )
     if (!covers(uploadLimit, remaining)) {
       return refusal('is too small for this file', 'raise ALLOWANCE_SCALE at the edge')
     }
@@ -133,7 +145,7 @@ export class Account {
 
     return cost === undefined
       ? { advance: NOTHING, charged: NOTHING }
-      : this.draw(cost, NOTHING, { mayUseReserve: false })
+      : this.draw(cost, NOTHING, { isUser, purpose: 'ordinary' })
   }
 
   /** Call this after access has been revoked, since a thief may have used up the reserve. */
@@ -159,6 +171,13 @@ export class Account {
     if (sameCause.length < REFILLS_PER_DAY && !isRepeat) {
       this.state = { ...this.state, reserveUsed: NOTHING, refills: [...refills, refill] }
     }
+  }
+
+  #findLimit({ isUser, purpose }: Drawer): Cost {
+    const isAutomatic = purpose === 'automatic'
+    return isUser
+      ? this.#scaled(DAILY_ALLOWANCES[isAutomatic ? 'automatic' : 'user'])
+      : this.#scaled(DAILY_ALLOWANCES.address, isAutomatic ? UPLOAD_SHARE_MAX : 1)
   }
 
   #scaled({ rows, bytes }: Cost, share = 1): Cost {

@@ -19,7 +19,7 @@ export function setDiskCheck(check: () => boolean): void {
 
 /** Writes that add no bytes go on, as do those that delete a document or end someone's access. */
 export function findDiskRefusal(payer: Payer, cost: { readonly bytes: number }): Error | undefined {
-  const mayUseReserve = isAccount(payer) && splitAccount(payer).mayUseReserve
+  const mayUseReserve = isAccount(payer) && splitAccount(payer).purpose === 'recovery'
   const isRefused = isNearlyFull() && cost.bytes > 0 && !mayUseReserve
 
   return isRefused ? quotaError("the edge's disk is nearly full") : undefined

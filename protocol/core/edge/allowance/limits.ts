@@ -22,12 +22,21 @@ export function readScale(env: ScaleSettings): number {
   return ALLOWANCE_SCALE.read('ALLOWANCE_SCALE', env.ALLOWANCE_SCALE)
 }
 
+export const DAILY_ALLOWANCES = {
+  /**
+   * What all guests at one address may write in a day. Even with the housekeeping that
+   * docs/operations.md lists, that is less than a tenth of the Free plan's rows.
+   */
+  address: { rows: 6_000, bytes: 80 * MB },
+  /** This holds a day with 100 photos, a video, and 200 colleagues added to a document. */
+  user: { rows: 20_000, bytes: 800 * MB },
+  /** A user's automatic writes have this to themselves, so they never stop the user's own. */
+  automatic: { rows: 10_000, bytes: 40 * MB },
+} as const
 /**
- * What one address, or one user who has logged in, may write in a day. Even with the housekeeping
- * that docs/operations.md lists, that is less than a tenth of the Free plan's rows.
+ * Uploads stop at this share of the allowance, so that photos never block messages and edits. So do
+ * the automatic writes of guests, which have no allowance of their own.
  */
-export const DAILY_ALLOWANCE = { rows: 6_000, bytes: 80 * MB } as const
-/** Uploads stop at this share of the allowance, so that photos never block messages and edits. */
 export const UPLOAD_SHARE_MAX = 0.75
 /** The reserve for recovering from a theft, which moves about 250 documents to a new identity. */
 export const RESERVE = { rows: 1_500, bytes: 10 * MB } as const

@@ -6,21 +6,23 @@
  */
 export const PAYER_ACCOUNTS = 2 ** 48
 
+/**
+ * A write for a `recovery` ends someone's access, and may use the reserve. An `automatic` one is
+ * made by a client without its user asking, such as a receipt for someone else's mail.
+ */
+const PURPOSES = ['ordinary', 'recovery', 'automatic'] as const
+
 /** The account that is charged for one write, and what that write may draw on. */
-interface ChargedAccount {
+export interface ChargedAccount {
   /** From 0 to `PAYER_ACCOUNTS - 1`. */
   readonly accountId: number
-  readonly mayUseReserve: boolean
+  /** True for a user who has logged in, and false for an address. */
+  readonly isUser: boolean
+  readonly purpose: (typeof PURPOSES)[number]
 }
 
-/**
- * A `ChargedAccount` as it is stored and sent: the id, plus `RESERVE_OFFSET` if the write may use
- * the reserve.
- */
+/** A `ChargedAccount` as it is stored and sent. The id is in its lowest 48 bits. */
 export type PackedAccount = number
-
-/** Greater than every account id. */
-const RESERVE_OFFSET = PAYER_ACCOUNTS
 
 /** An account, or the reason why no account is charged. */
 export type Payer =
@@ -36,13 +38,21 @@ export function isAccount(payer: Payer): payer is PackedAccount {
   return typeof payer === 'number'
 }
 
-export function splitAccount(packed: PackedAccount): ChargedAccount {
-  return { accountId: packed % RESERVE_OFFSET, mayUseReserve: packed >= RESERVE_OFFSET }
+export function packAccount({ accountId, isUser, purpose }: ChargedAccount): PackedAccount {
+  const kind = 2 * PURPOSES.indexOf(purpose) + Number(isUser)
+  return kind * PAYER_ACCOUNTS + accountId
 }
 
-/** Returns the same payer, with permission to draw on its reserve. */
-export function withReserve(payer: Payer): Payer {
-  return isAccount(payer) ? splitAccount(payer).accountId + RESERVE_OFFSET : payer
+export function splitAccount(packed: PackedAccount): ChargedAccount {
+  const kind = Math.floor(packed / PAYER_ACCOUNTS)
+  const purpose = PURPOSES[Math.floor(kind / 2)] ?? 'ordinary'
+
+  return { accountId: packed % PAYER_ACCOUNTS, isUser: kind % 2 === 1, purpose }
+}
+
+/** Returns the same payer, for a write with this purpose. */
+export function withPurpose(payer: Payer, purpose: ChargedAccount['purpose']): Payer {
+  return isAccount(payer) ? packAccount({ ...splitAccount(payer), purpose }) : payer
 }
 
 /**

@@ -259,7 +259,7 @@ export class Payments {
         const nowMs = this.#host.nowMs()
         if (findQuotaProblem(error) === undefined) {
           advance.lastRefusal = { error, missing: NOTHING, untilMs: nowMs + FAILURE_CACHE_MS }
-        } else if (!splitAccount(payer).mayUseReserve) {
+        } else if (splitAccount(payer).purpose !== 'recovery') {
           advance.lastRefusal = { error, missing, untilMs: nowMs + REFUSAL_CACHE_MS }
         }
 

@@ -1,6 +1,7 @@
 // A document's id is a hash of its creator's id and a salt, so nobody else can create it.
 
 import { utf8 } from '../../../core/base/formats/bytes.ts'
+import { toBase64url } from '../../../core/base/formats/encoding.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 
 export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
@@ -13,3 +14,7 @@ export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): P
  * documents.
  */
 export const CATALOGUE_SALT = new Uint8Array(32)
+
+export async function deriveCatalogueId(hash: Hash, owner: Uint8Array): Promise<string> {
+  return toBase64url(await documentId(hash, owner, CATALOGUE_SALT))
+}

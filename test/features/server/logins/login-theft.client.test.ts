@@ -6,7 +6,7 @@ import {
   openPrivateDocument,
   undeleteDocument,
 } from '../../../../client/features/documents/index.ts'
-import { createToken } from '../../../../client/features/server/index.ts'
+import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import { runReplacement } from '../../../../client/features/users/api.ts'
 import { getUsers } from '../../../../client/features/users/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
@@ -58,7 +58,7 @@ it('does not let a removed device enrol again with its old cookie, or with a tok
 
   // A thief who polls the handler has a token that is newer than the one which removed the device.
   const racer = await openClient(edge.url, {
-    token: () => createToken(TOKEN_SECRET, { ...stolen.session }),
+    token: () => createToken(TOKEN_SECRET, { ...(stolen.session as Access) }),
   })
   expect(await codeOf(racer.room('acme/board').ready)).toBe('not-allowed')
 })
@@ -73,7 +73,7 @@ it('recovers from a thief who keeps its login until the last moment, and ignores
 
   // This socket has a token that is newer than the removal's, and never answers the edge.
   const issuedAt = new Date(Date.now() + 30_000)
-  const token = await createToken(TOKEN_SECRET, { ...stolen.session, issuedAt })
+  const token = await createToken(TOKEN_SECRET, { ...(stolen.session as Access), issuedAt })
   let isSilent = false
   const lurker = await openClient(edge.url, {
     token: () => (isSilent ? new Promise<never>(() => {}) : token),

@@ -3,6 +3,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { loginCalls } from '../../../../client/features/server/logins.ts'
 import { Transport } from '../../../../client/features/server/transport.ts'
+import { REVOCATION_TIMEOUT_MS } from '../../../../protocol/core/access/revocation.ts'
 import { SECOND_MS } from '../../../../protocol/core/base/units.ts'
 
 const THIS_SECOND_MS = Date.UTC(2027, 0, 1)
@@ -31,11 +32,15 @@ it.each([0, 400, 999])(
 
     expect(revokedAtMs).toBeGreaterThanOrEqual(NEXT_SECOND_MS)
     expect(resolvedAtMs).toBe(revokedAtMs)
-    expect(call).toHaveBeenCalledExactlyOnceWith('sign-out-everywhere', {
-      userId: 'ada',
-      loginsUntilMs: NEXT_SECOND_MS - 1,
-      isByServer: true,
-      nowMs: revokedAtMs,
-    })
+    expect(call).toHaveBeenCalledExactlyOnceWith(
+      'sign-out-everywhere',
+      {
+        userId: 'ada',
+        loginsUntilMs: NEXT_SECOND_MS - 1,
+        isByServer: true,
+        nowMs: revokedAtMs,
+      },
+      REVOCATION_TIMEOUT_MS,
+    )
   },
 )

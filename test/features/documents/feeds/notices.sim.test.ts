@@ -1,0 +1,126 @@
+// Tests how the list of documents follows the posts of conversations that are not open.
+
+import { expect, it } from 'vitest'
+import type { ListedDocument } from '../../../../client/features/documents/index.ts'
+import {
+  chooseNoticeToDrop,
+  NOTIFIED_MEMBERS_MAX,
+} from '../../../../protocol/features/documents/feeds/notices.ts'
+import { openFeedCopy } from '../../../contract/documents/feed-copy.ts'
+import { openCopy } from '../../../sim/clients/document-copy.ts'
+import { SECOND, startTeam, type Tab } from '../../../sim/clients/team.ts'
+
+async function startConversation() {
+  const team = await startTeam()
+  const [ada, bob] = [await team.device('ada').open(), await team.device('bob').open()]
+  await team.advance(SECOND)
+
+  const shared = await openCopy(ada, 'dm/bob')
+  const add = (userId: string) => shared.run(({ members }) => members.add({ userId }, 'write'))
+  await add('bob')
+  const chat = await openFeedCopy(ada, { document: shared.document })
+
+  return { team, ada, bob, shared, chat, add }
+}
+
+/** Returns a function that reads the newest post of the tab's only listed document. */
+async function watchNewestPost(tab: Tab) {
+  let list: readonly ListedDocument[] = []
+  const { team } = tab.device
+  await tab.run((waypost) => team.sdk.watchDocuments(waypost, (documents) => (list = documents)))
+  await team.advance(SECOND)
+
+  return () => list[0]?.newestPost
+}
+
+it("shows another user's new post in the list within a second", async () => {
+  const { team, bob, chat } = await startConversation()
+  const newestPost = await watchNewestPost(bob)
+
+  await chat.post('Hello', 'Lunch?')
+  await team.advance(SECOND)
+
+  expect(newestPost()).toMatchObject({ feed: 'chat', number: 2 })
+})
+
+it('shows it on a device that the user has never used', async () => {
+  const { team, chat } = await startConversation()
+  await chat.post('Hello')
+
+  const newestPost = await watchNewestPost(await team.device('bob', 'phone').open())
+
+  expect(newestPost()?.number).toBe(1)
+})
+
+it('still shows it after a reload without a connection', async () => {
+  const { bob, chat } = await startConversation()
+  await chat.post('Hello')
+  await watchNewestPost(bob)
+
+  bob.device.goOffline()
+  const newestPost = await watchNewestPost(await bob.reload())
+
+  expect(newestPost()?.number).toBe(1)
+})
+
+it("leaves out the user's own posts", async () => {
+  const { ada, chat } = await startConversation()
+  await chat.post('Hello')
+
+  expect((await watchNewestPost(ada))()).toBeUndefined()
+})
+
+it('does not take the edit of an older post for the newest', async () => {
+  const { bob, chat } = await startConversation()
+  await chat.post('Helo', 'Lunch?')
+  const putsBefore = bob.device.team.edge.total('rowsWritten', 'DOCUMENT_LOGS')
+
+  await chat.run((feed) => feed.edit(chat.idOf('Helo'), 'Hello'))
+
+  expect(bob.device.team.edge.total('rowsWritten', 'DOCUMENT_LOGS') - putsBefore).toBe(1)
+  expect((await watchNewestPost(bob))()?.number).toBe(2)
+})
+
+it('tells a removed member nothing more', async () => {
+  const { team, bob, shared, chat } = await startConversation()
+  await chat.post('Hello')
+  await (await openCopy(bob, shared.document.url)).run((document) => document.close())
+  const newestPost = await watchNewestPost(bob)
+
+  await shared.run(({ members }) => members.remove({ userId: 'bob' }))
+  await chat.post('He has gone')
+  await team.advance(SECOND)
+
+  expect(newestPost()?.number).toBe(1)
+})
+
+it('sends no notices in a document with many members', async () => {
+  const { team, bob, chat, add } = await startConversation()
+  const addNext = async (index: number) => {
+    await team.device(`user-${index}`).open()
+    await team.advance(SECOND)
+    await add(`user-${index}`)
+  }
+
+  for (let index = 2; index < NOTIFIED_MEMBERS_MAX; index++) {
+    await addNext(index)
+  }
+  await chat.post('To a small group')
+  await addNext(NOTIFIED_MEMBERS_MAX)
+  await chat.post('To a large one')
+
+  expect((await watchNewestPost(bob))()?.number).toBe(1)
+})
+
+it('drops the oldest notice of the author who has the most', () => {
+  const notice = (author: string, postedAtMs: number) => ({
+    author,
+    postedAtMs,
+    document: '',
+    feed: 'chat',
+    number: 1,
+  })
+
+  const notices = [notice('ada', 1), notice('eve', 3), notice('eve', 2)]
+  expect(chooseNoticeToDrop(notices)).toEqual(notice('eve', 2))
+})
