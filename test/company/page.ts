@@ -9,7 +9,7 @@ import {
   openPrivateDocument,
   watchDocuments,
 } from '../../client/features/documents/index.ts'
-import { createClient, type Handle } from '../../client/index.ts'
+import { createClient, type Handle, type Room } from '../../client/index.ts'
 import { listDevices, removeDevice } from '../../client/users.ts'
 
 export type App = ReturnType<typeof openApp>
@@ -70,22 +70,7 @@ function openApp(channelCount: number) {
       return messages
     },
 
-    /** Resolves to the document's text as the edge has it, after adding `addition`. */
-    async visit(name: string, addition = '') {
-      const room = waypost.room(name)
-
-      try {
-        const page = await openDocument(room, STUCK).ready
-        const body = page.doc.getText('body')
-        await page.sync(STUCK)
-
-        body.insert(body.length, addition)
-        await page.sync(STUCK)
-        return body.toString()
-      } finally {
-        await room.close()
-      }
-    },
+    visit: (name: string, addition = '') => visit(waypost.room(name), addition),
 
     /** Shows the number of comments on each card, and edits the board while those load. */
     async openBoard(cardCount: number) {
@@ -124,6 +109,21 @@ function openApp(channelCount: number) {
 
     deviceId: async () => (await listDevices(waypost)).find(({ isCurrent }) => isCurrent)!.id,
     removeDevice: (id: string) => removeDevice(waypost, id),
+  }
+}
+
+/** Resolves to the text of the room's document as the edge has it, after adding `addition`. */
+async function visit(room: Room, addition: string): Promise<string> {
+  try {
+    const page = await openDocument(room, STUCK).ready
+    const body = page.doc.getText('body')
+    await page.sync(STUCK)
+
+    body.insert(body.length, addition)
+    await page.sync(STUCK)
+    return body.toString()
+  } finally {
+    await room.close()
   }
 }
 

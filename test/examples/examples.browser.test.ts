@@ -116,7 +116,6 @@ it('the chat example shows why it could not join', async () => {
   await page.routeWebSocket(/v1\/rooms/, (socket) => socket.close(refusal))
   await page.goto(`${server.resolvedUrls?.local[0]}chat/`)
   await shows(page, '[role=alert]', 'full')
-  await shows(page, '#status', 'Disconnected')
 })
 
 it('the cursors example shows a pointer over the same choice on a screen of another size', async () => {

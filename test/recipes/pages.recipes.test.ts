@@ -185,16 +185,16 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
 
   it('shows a refusal, joins on request, and notices when its client closes', async () => {
     const page = await open(url)
-    let isFull = true
-    const refusal = { code: CLOSE_CODE_BASE + REFUSAL['room-full'], reason: 'room-full' }
+    let isRefused = true
+    const refusal = { code: CLOSE_CODE_BASE + REFUSAL['not-allowed'], reason: 'not-allowed' }
     await page.routeWebSocket(/v1\/rooms/, (socket) =>
-      isFull ? socket.close(refusal) : void socket.connectToServer(),
+      isRefused ? socket.close(refusal) : void socket.connectToServer(),
     )
 
     await page.reload()
     await page.evaluate(`globalThis.chat = mountChat('${newRoom()}')`)
-    await shows(page, STATUS, expect.stringContaining('full'))
-    isFull = false
+    await shows(page, STATUS, expect.stringContaining('allow'))
+    isRefused = false
     await page.getByText('Try again').click()
     await shows(page, STATUS, 'online')
     await page.evaluate('waypost.close()')

@@ -72,7 +72,7 @@ it('keeps a post through a crash during its upload', async () => {
 })
 
 it('refuses a post whose file exceeds the allowance, and sends the next', async () => {
-  const { team, ada, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.02' } })
+  const { team, ada, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.003' } })
   const refusals: string[] = []
   ada.feed.on('refused', ({ content }, { message }) => refusals.push(`${content}: ${message}`))
   ada.tab.device.goOffline()

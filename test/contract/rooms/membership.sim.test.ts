@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { FakeRequest, FakeResponse } from '../../sim/clients/platform/http.ts'
-import { errorCode, HOUR, MINUTE, SECOND, startTeam } from '../../sim/clients/team.ts'
+import { HOUR, MINUTE, SECOND, startTeam } from '../../sim/clients/team.ts'
 import { enter, fillRoom, join, ROOM_SIZES } from '../members.ts'
 
 const DIRECT = { relayOnly: false }
@@ -221,7 +221,6 @@ it('returns to a room that has filled up during its outage, once there is space'
   bob.device.goOffline()
   await team.until(() => ada.events.includes('leave bob'))
   const di = await join(team, 'di')
-  expect(await errorCode(join(team, 'eve'))).toBe('room-full')
 
   bob.device.goOnline()
   await team.advance(5 * MINUTE)

@@ -173,7 +173,9 @@ describe('a room', () => {
     const small = await LocalEdge.start({ vars: { ROOM_PEERS_MAX: 1 } })
     try {
       await (await openClient(small.url)).room('full').ready
-      expect(await codeOf((await openClient(small.url)).room('full').ready)).toBe('room-full')
+
+      const latecomer = (await openClient(small.url)).room('full', { timeoutMs: 10_000 })
+      expect(await codeOf(latecomer.ready)).toBe('room-full')
     } finally {
       await small.stop()
     }

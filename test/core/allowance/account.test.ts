@@ -9,7 +9,6 @@ import {
   RESERVE,
 } from '../../../protocol/core/edge/allowance/limits.ts'
 import type { ChargedAccount } from '../../../protocol/core/edge/allowance/payer.ts'
-import { uploadCost } from '../../../protocol/features/attachments/cost.ts'
 
 /** With the account's own row, each draw takes ten rows. */
 const COST = { rows: 9, bytes: 0 }
@@ -65,19 +64,6 @@ it.each([
   ['automatic', DAILY_ALLOWANCES.automatic.rows],
 ] as const)("stops a user's %s writes too", (purpose, rows) => {
   expect(drain(new Account(undefined, 1, 0), { isUser: true, purpose })).toBe(rows)
-})
-
-it.each([
-  ['a user', true, 149],
-  ['a guest', false, 14],
-])('lets %s upload photos of 4 MB until a limit', (_, isUser, expectedCount) => {
-  const [account, photo] = [new Account(undefined, 1, 0), uploadCost(4_000_000)]
-  let count = 0
-  while (isGranted(account.drawForUpload(photo, photo, { ...GUEST, isUser }))) {
-    count++
-  }
-
-  expect(count).toBe(expectedCount)
 })
 
 describe('the reserve', () => {

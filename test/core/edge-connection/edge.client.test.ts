@@ -215,7 +215,7 @@ describe('a pass request over HTTP', () => {
   it.each([
     [403, 'wrong-signature', 'not-allowed'],
     [403, 'blacklisted', 'not-allowed'],
-    [429, 'rate-limited', 'edge-unreachable'],
+    [429, 'rate-limited', 'rate-limited'],
     [500, 'misconfigured', 'edge-unreachable'],
   ])(
     'that gets the response %i %s rejects with %s, and can be retried',

@@ -88,7 +88,9 @@ it('the tunnel carries large messages in both directions, and loses none if the 
 
 it('a room’s refusal reaches the application through the tunnel', async () => {
   const { name } = await openInsideAndOutside()
-  expect(await codeOf((await openClient(proxy.url)).room(name).ready)).toBe('room-full')
+  const latecomer = (await openClient(proxy.url)).room(name, { timeoutMs: 10_000 })
+
+  expect(await codeOf(latecomer.ready)).toBe('room-full')
 })
 
 it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when it navigates away', async () => {

@@ -10,7 +10,8 @@ import { Board, type Voter } from './board.ts'
 
 /** Enough decisions for everything before them to be pruned. */
 const LONG = RECENT_DECISIONS + 12
-/** What the default allowance pays for, as the guide says. */
+/** The guide says that the default allowance pays for 1,250 proposals. This is 30% of it. */
+const SMALL_ALLOWANCE = { ALLOWANCE_SCALE: '0.3' }
 const PROPOSALS_A_DAY = 375
 const KEYS = ['key 0', 'key 1', 'key 2', 'key 3', 'key 4']
 
@@ -130,7 +131,7 @@ it('lets the members bring an edge up to date from a backup that is older than a
 })
 
 it('keeps a DAG running when the allowance is used up, and the edge catches up the next day', async () => {
-  const board = await Board.start(['ada'])
+  const board = await Board.start(['ada'], SMALL_ALLOWANCE)
   const [ada] = board.voters as Voters
   const count = PROPOSALS_A_DAY + LONG
   for (let index = 0; index < count; index++) {
@@ -149,7 +150,7 @@ it('keeps a DAG running when the allowance is used up, and the edge catches up t
 
 it('charges nothing for a snapshot that the edge does not store', async () => {
   // This allowance pays for a few pages, but not for the whole state.
-  const board = await Board.start(['ada'], { ALLOWANCE_SCALE: '0.1' })
+  const board = await Board.start(['ada'], { ALLOWANCE_SCALE: '0.03' })
   const [ada] = board.voters as Voters
   for (let index = 0; index < 2 * RECENT_DECISIONS; index++) {
     await errorCode(ada.tab.run(() => ada.agreement.propose(`extra ${index}`, index)))

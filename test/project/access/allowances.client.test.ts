@@ -253,7 +253,7 @@ it('refuses writes from an IP address that has exhausted its allowance, but stil
 
 it('gives each user of a closed edge one allowance, regardless of the addresses that they use', async () => {
   await using edge = await startCloudEdge({
-    vars: { ...CLOSED, ALLOWANCE_SCALE: '0.001' },
+    vars: { ...CLOSED, ALLOWANCE_SCALE: '0.000375' },
     cloud: FAST,
   })
   const put = async (userId: string, address: string) => {

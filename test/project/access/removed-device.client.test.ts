@@ -90,10 +90,14 @@ it('replaces an identity whose allowance the thief has used up', async () => {
   await notes.members.add({ userId: bobId }, 'write')
   await saved(notes)
 
-  const junk = await openPrivateDocument(phone, 'junk').ready
-  for (let error: string | undefined; error !== 'quota'; ) {
-    error = await codeOf(junk.members.invite('read'))
-  }
+  await expect(async () => {
+    for (let number = 0; number < 4; number++) {
+      const junk = await openPrivateDocument(phone, `junk-${number}`).ready
+      for (let count = 0; count < 250; count++) {
+        await junk.members.invite('read')
+      }
+    }
+  }).rejects.toMatchObject({ code: 'quota' })
 
   await removePhone()
   await notes.members.remove({ userId: bobId })

@@ -315,10 +315,16 @@ it('recovers although the thief fights back at each step', async () => {
   const spy = await openCopy(mallory, board.url)
   await (await openCopy(thief, 'diary')).run((document) => document.delete())
 
-  const junk = await openCopy(thief, 'junk')
-  const invite = () => junk.run(({ members }) => members.invite('read'))
-  while ((await errorCode(invite())) !== 'quota') {}
-  await junk.close()
+  await expect(async () => {
+    for (const name of ['junk', 'more junk', 'yet more junk', 'the last junk']) {
+      const junk = await openCopy(thief, name)
+      for (let count = 0; count < 250; count++) {
+        await junk.run(({ members }) => members.invite('read'))
+      }
+
+      await junk.close()
+    }
+  }).rejects.toMatchObject({ code: 'quota' })
 
   const deleteAndUndelete = async () => {
     await (await openCopy(thief, 'junk')).run((document) => document.delete())

@@ -21,8 +21,8 @@ import {
 import { createFile } from '../simulated-file.ts'
 
 /** This allowance pays for a login and a few documents, but not for `tooLargeFile()`. */
-const SMALL_ALLOWANCE = { ALLOWANCE_SCALE: '0.05' }
-const tooLargeFile = () => createFile(3_000_000)
+const SMALL_ALLOWANCE = { ALLOWANCE_SCALE: '0.015' }
+const tooLargeFile = () => createFile(9_500_000)
 
 let team: Team
 beforeEach(async () => {
@@ -733,6 +733,7 @@ it('charges for restoring a detached file by repeating its upload', async () => 
 })
 
 it('refuses a copy that does not fit the allowance before it downloads anything', async () => {
+  team = await startTeam({ vars: SMALL_ALLOWANCE })
   const { tab, board } = await open('ada')
   const file = await tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
 

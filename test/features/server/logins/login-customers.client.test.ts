@@ -261,7 +261,7 @@ describe('allowances', () => {
     }
 
     // This is one write for each user.
-    await edge.deploy({ vars: { ALLOWANCE_SCALE: '0.00125' } })
+    await edge.deploy({ vars: { ALLOWANCE_SCALE: '0.000375' } })
     expect(await writeAs('initech', 'user-0')).toBe('none')
     expect(await writeAs('initech', 'user-0')).toBe('quota')
 
