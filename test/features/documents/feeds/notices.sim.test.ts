@@ -2,13 +2,16 @@
 
 import { expect, it } from 'vitest'
 import type { ListedDocument } from '../../../../client/features/documents/index.ts'
+import type { AccountState } from '../../../../protocol/core/edge/allowance/account.ts'
+import { ADVANCE_MAX } from '../../../../protocol/core/edge/allowance/limits.ts'
 import {
   chooseNoticeToDrop,
   NOTIFIED_MEMBERS_MAX,
 } from '../../../../protocol/features/documents/feeds/notices.ts'
 import { openFeedCopy } from '../../../contract/documents/feed-copy.ts'
 import { openCopy } from '../../../sim/clients/document-copy.ts'
-import { SECOND, startTeam, type Tab } from '../../../sim/clients/team.ts'
+import { FakeResponse } from '../../../sim/clients/platform/http.ts'
+import { SECOND, startTeam, type Tab, type Team } from '../../../sim/clients/team.ts'
 
 async function startConversation() {
   const team = await startTeam()
@@ -21,6 +24,13 @@ async function startConversation() {
   const chat = await openFeedCopy(ada, { document: shared.document })
 
   return { team, ada, bob, shared, chat, add }
+}
+
+function listRows<Row>(team: Team, prefix: string): Row[] {
+  const objects = [...team.edge.objects.values()]
+  return objects.flatMap(({ storage }) =>
+    [...storage.kv.list({ prefix })].map(([, row]) => row as Row),
+  )
 }
 
 /** Returns a function that reads the newest post of the tab's only listed document. */
@@ -110,6 +120,48 @@ it('sends no notices in a document with many members', async () => {
   await chat.post('To a large one')
 
   expect((await watchNewestPost(bob))()?.number).toBe(1)
+})
+
+it('goes on while the document has an invitation link', async () => {
+  const { bob, shared, chat } = await startConversation()
+  await shared.run(({ members }) => members.invite('read'))
+
+  await chat.post('Hello')
+
+  expect((await watchNewestPost(bob))()?.number).toBe(1)
+})
+
+it('charges the author a row for each notice', async () => {
+  const { team, shared, chat } = await startConversation()
+  const postCount = 300
+  const countRows = () =>
+    listRows<AccountState>(team, 'account/').reduce((sum, { used }) => sum + used.rows, 0)
+  const postMany = async () => {
+    const rowsBefore = countRows()
+    await chat.post(...Array.from({ length: postCount }, String))
+    return countRows() - rowsBefore
+  }
+
+  const withBob = await postMany()
+  await shared.run(({ members }) => members.remove({ userId: 'bob' }))
+  const alone = await postMany()
+
+  // The ledger pays in advance, so it is exact only to that amount.
+  expect(withBob - alone).toBeGreaterThan(postCount - 2 * ADVANCE_MAX.rows)
+})
+
+it('stores nothing for a member who has neither a list nor the share', async () => {
+  const { team, ada, chat, add } = await startConversation()
+  await team.device('cy').open({ features: [] })
+  await team.advance(SECOND)
+  ada.page.intercept = async (request, forward) =>
+    request.url.includes('/shares/') ? new FakeResponse('{}') : forward()
+  await add('cy')
+
+  await chat.post('Hello')
+  await team.advance(SECOND)
+
+  expect(listRows(team, 'notice/')).toHaveLength(1)
 })
 
 it('drops the oldest notice of the author who has the most', () => {
