@@ -11,6 +11,7 @@ import {
   matches,
   parseDocumentScope,
 } from '../../../protocol/core/access/access.ts'
+import { SCOPES_PER_REQUEST_MAX } from '../../../protocol/core/access/login.ts'
 
 /**
  * Names of rooms, or prefixes such as `team-*`. A function gets up to 50 rooms that are wanted, and
@@ -30,8 +31,8 @@ export interface GivenLists extends Pick<Lists, 'documents'> {
   /** The rooms and topics that the user may join. By default, all of them. */
   readonly rooms?: RoomList | undefined
   /**
-   * The rooms and topics in which the user may receive but not send. A list can also have the ids
-   * of documents that the user may read but not edit. By default there are none.
+   * The rooms and topics in which the user may receive but not send. A list, but not a function, can
+   * also have the ids of private documents that the user may read but not edit. By default there are none.
    */
   readonly readOnly?: RoomList | undefined
   /** The rooms in whose feeds the user may delete anyone's posts. By default there are none. */
@@ -40,6 +41,9 @@ export interface GivenLists extends Pick<Lists, 'documents'> {
 
 /** What is left of a token's 4,096 characters beside the largest user and the other fields. */
 const LISTS_BYTES_MAX = 2_000
+
+/** The edge accepts a revocation of 1 MiB. This leaves room for the last batch of names. */
+const KEPT_BYTES_MAX = 900_000
 
 /**
  * Stands for the names that the shared token leaves out. It matches nothing, but unlike an empty
@@ -59,9 +63,8 @@ export function givenAccessProblem(access: GivenLists, ignoredField?: string): s
 export function findShortLists({ rooms, readOnly, moderates, documents }: GivenLists) {
   const lists = { rooms, readOnly, moderates, documents }
   const hasFunction = Object.values(lists).some((list) => typeof list === 'function')
-  const bytes = new TextEncoder().encode(JSON.stringify(lists)).length
 
-  return hasFunction || bytes > LISTS_BYTES_MAX ? undefined : (lists as Lists)
+  return hasFunction || countJsonBytes(lists) > LISTS_BYTES_MAX ? undefined : (lists as Lists)
 }
 
 /**
@@ -105,6 +108,30 @@ export async function decideScopes(
   })
 }
 
+/**
+ * Resolves to the lists that say which of these rooms a revocation lets the user keep. Rooms that
+ * do not fit are left out, which only has their keys changed.
+ */
+export async function decideKeptRooms(given: GivenLists, heldRooms: readonly string[]) {
+  const kept = { rooms: [] as string[], readOnly: [] as string[] }
+  let bytes = 0
+
+  for (let at = 0; at < heldRooms.length && bytes < KEPT_BYTES_MAX; at += SCOPES_PER_REQUEST_MAX) {
+    const wanted = heldRooms.slice(at, at + SCOPES_PER_REQUEST_MAX)
+    for (const [, { rooms = [], readOnly = [] }] of await decideScopes(given, wanted)) {
+      kept.rooms.push(...rooms)
+      kept.readOnly.push(...readOnly)
+      bytes += countJsonBytes([...rooms, ...readOnly])
+    }
+  }
+
+  return kept
+}
+
+function countJsonBytes(value: unknown): number {
+  return new TextEncoder().encode(JSON.stringify(value)).length
+}
+
 function narrowToRoom({ rooms, readOnly = [], moderates = [] }: Lists, room: string) {
   const narrow = (list: readonly string[]) => (matches(list, room) ? [room] : [])
   const lists = { readOnly: narrow(readOnly), moderates: narrow(moderates) }
@@ -128,6 +155,11 @@ async function readList(name: string, list: RoomList | undefined, wanted: readon
   const names: unknown = wanted.length === 0 ? [] : await list([...wanted])
   if (!Array.isArray(names) || !names.every((each) => typeof each === 'string')) {
     throw new TypeError(`the function for \`${name}\` must return a list of names`)
+  }
+
+  // In a list, this would also make every private document read-only.
+  if (name === 'readOnly' && names.includes('*')) {
+    throw new TypeError("a function decides only about rooms, so pass `readOnly: ['*']` as a list")
   }
 
   return names

@@ -24,6 +24,7 @@ import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table
 import type { Visit, VisitOutcome, VisitRefusal } from '../../../protocol/features/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../../core/login/create-token.ts'
 import {
+  decideKeptRooms,
   decideScopes,
   findShortLists,
   type GivenLists,
@@ -604,14 +605,7 @@ async function decideKeptAccess(
   }
 
   const heldRooms = await transport.runJob('listHeldRooms', { userId })
-  const kept: Lists[] = []
-  while (heldRooms.length > 0) {
-    const allowed = await decideScopes(given, heldRooms.splice(0, SCOPES_PER_REQUEST_MAX))
-    kept.push(...allowed.map(([, lists]) => lists))
-  }
-
-  const rooms = kept.flatMap(({ rooms = [] }) => rooms)
-  return { rooms, readOnly: kept.flatMap(({ readOnly = [] }) => readOnly), rights }
+  return { ...(await decideKeptRooms(given, heldRooms)), rights }
 }
 
 function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: ServerSecrets): void {

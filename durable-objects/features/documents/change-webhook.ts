@@ -28,6 +28,7 @@ import { logFailure } from '../../core/log-failure.ts'
 import { subtle } from '../../core/native-suite.ts'
 import { postJson } from '../../core/post-json.ts'
 import type { LogClient } from './log-client.ts'
+import { parseLogName } from './log-name.ts'
 
 const STATE_KEY = 'webhook'
 /** A call that takes longer has failed. The object cannot hibernate while it waits. */
@@ -55,10 +56,7 @@ export function createChangeWebhook(
   { DOCUMENT_WEBHOOK_URL: url, TOKEN_SECRET: secret }: WebhookSettings,
   parts: Pick<Options, 'alarm' | 'payments'>,
 ): ChangeWebhook | undefined {
-  // See `logObjectName` in workers/features/documents/logs.ts. Only the room can contain slashes.
-  const [network = '', _documentId, ...roomParts] = (ctx.id.name ?? '').split('/')
-  const room = roomParts.join('/')
-
+  const { network, room } = parseLogName(ctx)
   return url && room ? new ChangeWebhook({ ...parts, ctx, url, secret, network, room }) : undefined
 }
 

@@ -9,6 +9,7 @@ import type {
   TokenInfo,
   TokenStatus,
 } from '../../../protocol/core/access/revocation.ts'
+import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
@@ -286,8 +287,8 @@ class DirectoryShard implements DirectoryService {
 
     // The user's list of objects is full, so we drop some unused ones, and retry.
     if (status === 'too-many-open') {
-      const hasDropped = await this.#sockets.dropUnused(tokenInfo.userId)
-      status = hasDropped ? this.#checkTokenNow(tokenInfo, object) : 'too-many-opened'
+      await this.#sockets.dropUnused(tokenInfo.userId)
+      status = this.#checkTokenNow(tokenInfo, object)
     }
 
     if (status !== 'valid') {
@@ -306,7 +307,7 @@ class DirectoryShard implements DirectoryService {
       return 'revoked'
     }
 
-    return this.#sockets.add(tokenInfo, object) ? 'valid' : 'too-many-open'
+    return this.#sockets.add(tokenInfo, object)
   }
 
   /**
@@ -320,6 +321,10 @@ class DirectoryShard implements DirectoryService {
     // of older identities were closed by the revocations that followed their own replacement.
     const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
     return this.#sockets.recheck({ userId, peerIds })
+  }
+
+  refillSocketRate(userId: string): void {
+    this.#sockets.refillRate(userId)
   }
 
   announceBan(userId: string, knownEverywhereAtMs: number): Promise<number> {
@@ -362,8 +367,12 @@ class DirectoryShard implements DirectoryService {
 export const users: ObjectFeature = {
   name: 'users',
   services: { users: DirectoryShard },
-  checkToken: ({ env, network, tokenInfo, object }) =>
-    directoryShard(env, network, tokenInfo.userId).checkToken(tokenInfo, object),
+
+  // Nobody revokes the application's server, and it works for all users, so it has no user's limits.
+  checkToken: async ({ env, network, tokenInfo, object }) =>
+    isServerUser(tokenInfo)
+      ? 'valid'
+      : directoryShard(env, network, tokenInfo.userId).checkToken(tokenInfo, object),
 
   async announceBan({ env, network, id, knownEverywhereAtMs }) {
     const owner = await findOwner(env, network, id)

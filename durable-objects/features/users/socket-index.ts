@@ -14,8 +14,9 @@ import {
   type ObjectAddress,
   type RevokedUser,
   type TokenInfo,
+  type TokenStatus,
 } from '../../../protocol/core/access/revocation.ts'
-import { FULL_BUCKET, overdraw, take } from '../../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import {
   NEW_OBJECTS_RATE,
@@ -32,6 +33,12 @@ interface ListedObject extends ObjectAddress {
   readonly loggedInAtMs?: number | undefined
 }
 
+interface UserRow {
+  readonly objects: readonly ListedObject[]
+  /** The token bucket of `NEW_OBJECTS_RATE`, from which each new object takes one. */
+  readonly bucket: number
+}
+
 interface Survey {
   readonly userId: string
   /**
@@ -42,9 +49,6 @@ interface Survey {
 }
 
 const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
-
-/** Holds the token bucket of `NEW_OBJECTS_RATE`. */
-const rateKey = (userId: string) => `socket-rate/${JSON.stringify(userId)}`
 
 /** Holds the time until which an object may not know of the user's latest ban. */
 const banKey = (userId: string) => `ban/${JSON.stringify(userId)}`
@@ -59,52 +63,49 @@ export class SocketIndex {
     this.#env = env
   }
 
-  /** Returns false if the user's list is full. */
-  add({ userId, loggedInAtMs }: TokenInfo, object: ObjectAddress): boolean {
+  /** Returns `valid` if the object is on the list, and otherwise the limit that prevents it. */
+  add({ userId, loggedInAtMs }: TokenInfo, object: ObjectAddress): TokenStatus {
     for (const survey of this.#surveys) {
       if (survey.userId === userId) {
         survey.withNewSocket.push(object)
       }
     }
 
-    const objects = this.#readList(userId)
+    const { objects, bucket } = this.#read(userId)
     if (includesObject(objects, object)) {
-      return true
+      return 'valid'
+    }
+
+    const permit = take(bucket, NEW_OBJECTS_RATE, 1, Date.now())
+    if (!permit.ok) {
+      return 'too-many-opened'
     }
 
     const ofLogin = objects.filter((listed) => listed.loggedInAtMs === loggedInAtMs)
     if (objects.length >= OBJECTS_PER_USER_MAX || ofLogin.length >= OBJECTS_PER_LOGIN_MAX) {
-      return false
+      return 'too-many-open'
     }
 
-    this.#kv.put(socketsKey(userId), [...objects, { ...object, loggedInAtMs }])
-    return true
+    const added = { ...object, loggedInAtMs }
+    this.#update(userId, { objects: [...objects, added], bucket: permit.paidUntilMs })
+    return 'valid'
+  }
+
+  /** Call this once a thief is locked out, who may have used up `NEW_OBJECTS_RATE`. */
+  refillRate(userId: string): void {
+    this.#update(userId, { bucket: FULL_BUCKET })
   }
 
   /**
    * Asks some of the listed objects whether they still have a socket, and drops those that have
    * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
-   *
-   * Each dropped entry makes room for another write, so those have a rate limit. Resolves to false
-   * if that has been reached.
    */
-  async dropUnused(userId: string): Promise<boolean> {
-    const readBucket = () => this.#kv.get<number>(rateKey(userId)) ?? FULL_BUCKET
-    if (!take(readBucket(), NEW_OBJECTS_RATE, 1, Date.now()).ok) {
-      return false
-    }
-
-    const objects = this.#readList(userId)
+  async dropUnused(userId: string): Promise<void> {
+    const { objects } = this.#read(userId)
     const start = Math.floor(Math.random() * objects.length)
     const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
 
-    const { droppedCount } = await this.#survey(userId, sample, (it) => it.hasSocketsOf(userId))
-    if (droppedCount > 0) {
-      const bucket = overdraw(readBucket(), NEW_OBJECTS_RATE, droppedCount, Date.now())
-      this.#kv.put(rateKey(userId), bucket)
-    }
-
-    return true
+    await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
   }
 
   /**
@@ -112,8 +113,8 @@ export class SocketIndex {
    * could not be reached.
    */
   async recheck(user: RevokedUser): Promise<number> {
-    const objects = this.#readList(user.userId)
-    const { answers } = await this.#survey(user.userId, objects, (object) =>
+    const { objects } = this.#read(user.userId)
+    const answers = await this.#survey(user.userId, objects, (object) =>
       object.recheckSockets(user),
     )
 
@@ -123,7 +124,7 @@ export class SocketIndex {
   /** Brings a ban to the listed objects. Resolves to the number that have not confirmed it. */
   announceBan(userId: string, knownEverywhereAtMs: number): Promise<number> {
     this.#kv.put(banKey(userId), knownEverywhereAtMs)
-    return refreshBansIn(this.#env, this.#readList(userId))
+    return refreshBansIn(this.#env, this.#read(userId).objects)
   }
 
   /** Brings a recent ban to an object that has just been added. Resolves to false on failure. */
@@ -135,7 +136,6 @@ export class SocketIndex {
   /** Deletes the user's list. A socket that renews its lease puts its object back on it. */
   forget(userId: string): void {
     this.#kv.delete(socketsKey(userId))
-    this.#kv.delete(rateKey(userId))
     this.#kv.delete(banKey(userId))
   }
 
@@ -154,16 +154,20 @@ export class SocketIndex {
       .filter((object) => !includesObject(survey.withNewSocket, object))
 
     // Another survey may have dropped some of them meanwhile.
-    const listed = this.#readList(userId)
+    const listed = this.#read(userId).objects
     const remaining = listed.filter((object) => !includesObject(unused, object))
     if (remaining.length < listed.length) {
-      this.#kv.put(socketsKey(userId), remaining)
+      this.#update(userId, { objects: remaining })
     }
 
-    return { answers, droppedCount: listed.length - remaining.length }
+    return answers
   }
 
-  #readList(userId: string): ListedObject[] {
-    return this.#kv.get(socketsKey(userId)) ?? []
+  #read(userId: string): UserRow {
+    return this.#kv.get(socketsKey(userId)) ?? { objects: [], bucket: FULL_BUCKET }
+  }
+
+  #update(userId: string, fields: Partial<UserRow>): void {
+    this.#kv.put(socketsKey(userId), { ...this.#read(userId), ...fields })
   }
 }

@@ -24,7 +24,7 @@ export const UNDELAYED_ROTATIONS_MAX = 3
 /** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
 export const UNPAID_ROTATIONS_MAX = 10
 /** Across rooms, a day pays off about a thousand rotations, or one change that causes more. */
-const TOTAL_DEBT_MS = { perRotation: 90 * SECOND_MS, perChangeMax: DAY_MS, max: 7 * DAY_MS }
+const TOTAL_DEBT_MS = { perRotation: 90 * SECOND_MS, perChangeMax: DAY_MS, max: 3 * DAY_MS }
 /** A rotation that is only a precaution waits this long, so that a room needs few of them. */
 export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 

@@ -2,6 +2,7 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import {
+  decideKeptRooms,
   decideScopes,
   findShortLists,
   type GivenLists,
@@ -70,8 +71,32 @@ describe('a scoped token', () => {
     expect(rooms).not.toHaveBeenCalled()
   })
 
+  it('is not issued if a function seems to make private documents read-only', async () => {
+    await expect(decide({ readOnly: () => ['*'] }, 'team')).rejects.toThrow('as a list')
+  })
+
   it('is not issued if a function forgets to return its list', async () => {
     const rooms = (() => {}) as unknown as RoomList
     await expect(decide({ rooms }, 'team')).rejects.toThrow('`rooms` must return a list')
+  })
+})
+
+describe('the rooms that a revocation keeps', () => {
+  const all = (wanted: string[]) => wanted
+
+  it('can be ten thousand', async () => {
+    const rooms = Array.from({ length: 10_000 }, () => `doc/${crypto.randomUUID()}`)
+    expect(await decideKeptRooms({ rooms: all, readOnly: all }, rooms)).toEqual({
+      rooms,
+      readOnly: rooms,
+    })
+  })
+
+  it('fit into the request, however long a user has made their names', async () => {
+    const kept = await decideKeptRooms(
+      { rooms: all, readOnly: all },
+      MANY_ROOMS.map((room) => room.padEnd(128, '語')),
+    )
+    expect(Buffer.byteLength(JSON.stringify(kept))).toBeLessThan(1_000_000)
   })
 })

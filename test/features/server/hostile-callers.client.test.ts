@@ -38,6 +38,16 @@ it("a stolen cookie that floods the login handler blocks nobody's login or sign-
   await bob.backend.signOutEverywhere(ada)
 })
 
+it("the server's sockets count towards no limit that one user could use up for all", async () => {
+  await edge.resetMeters()
+
+  await createBackend(SECRETS, { edge: edge.url }).post('news', 'general', 'Hello')
+
+  const calls = (await edge.requests()).flatMap((request) => request.calls).join()
+  expect(calls).toContain('DocumentLog')
+  expect(calls).not.toContain('checkToken')
+})
+
 it('a caller with a false credential is limited by its address', async () => {
   const impostor = createBackend({ TOKEN_SECRET: `not ${TOKEN_SECRET}` }, { edge: edge.url })
   const codes = await Promise.all(Array.from({ length: 40 }, () => codeOf(impostor.revoke('ada'))))

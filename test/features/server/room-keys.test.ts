@@ -453,11 +453,11 @@ describe('the debt across rooms', () => {
     return { backend, removals }
   }
 
-  it('allows eight removals in a row however many keys they change, and then one a day', async () => {
+  it('allows four removals in a row however many keys they change, and then one a day', async () => {
     const { backend, removals } = await startInDebt()
     backend.nowMs += DAY_MS
 
-    expect([removals, await removeUntilRefused(backend, 1_200)]).toEqual([8, 1])
+    expect([removals, await removeUntilRefused(backend, 1_200)]).toEqual([4, 1])
   })
 
   it('lets the real user in once all logins have been ended', async () => {
@@ -466,6 +466,20 @@ describe('the debt across rooms', () => {
 
     await expect(backend.grant('eve', 'write', 'room 0')).resolves.toBeDefined()
   })
+})
+
+it('writes nothing for false reports that a key is denied, and reads the ACL only now and then', async () => {
+  const backend = new Backend()
+  const key = await backend.grant('eve', 'read')
+  const write = vi.spyOn(backend.rows, 'set')
+  const connectionsBefore = backend.connections.total
+
+  for (let second = 0; second < 60; second++) {
+    backend.nowMs += 1_000
+    await backend.grant('eve', 'read', 'board', key)
+  }
+
+  expect([write.mock.calls.length, backend.connections.total - connectionsBefore]).toEqual([0, 6])
 })
 
 it('creates no document and hands out no key if the user cannot pay', async () => {

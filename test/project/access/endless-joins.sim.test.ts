@@ -2,11 +2,16 @@
 // without end.
 
 import { expect, it } from 'vitest'
+import type { Backend } from '../../../client/features/server/index.ts'
+import type { Waypost } from '../../../client/index.ts'
+import { FULL_BUCKET, overdraw } from '../../../protocol/core/base/token-bucket.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { OBJECTS_PER_LOGIN_MAX } from '../../../protocol/features/users/limits.ts'
+import { NEW_OBJECTS_RATE, OBJECTS_PER_LOGIN_MAX } from '../../../protocol/features/users/limits.ts'
 import { SECOND, startTeam } from '../../sim/clients/team.ts'
+import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
-const RATE_KEY = 'socket-rate/"eve"'
+const LIST_KEY = 'sockets/"eve"'
+const REFUSAL = expect.stringContaining('thousands of rooms')
 
 /** Eve has no allowance at all. */
 async function fillList() {
@@ -29,25 +34,61 @@ async function fillList() {
 
   await joinNewRooms(OBJECTS_PER_LOGIN_MAX)
   const objects = [...team.edge.objects.values()]
-  const shard = objects.find(({ storage }) => storage.kv.get('sockets/"eve"'))!.storage.kv
+  const shard = objects.find(({ storage }) => storage.kv.get(LIST_KEY))!.storage.kv
 
-  return { team, shard, joinNewRooms }
+  /** Skips the joins that would leave Eve this many for the day. */
+  const leaveOnly = (count: number) => {
+    const bucket = overdraw(
+      FULL_BUCKET,
+      NEW_OBJECTS_RATE,
+      NEW_OBJECTS_RATE.burst - count,
+      team.world.nowMs,
+    )
+    shard.put(LIST_KEY, { ...(shard.get(LIST_KEY) as object), bucket })
+  }
+
+  const server = await team.device('server').open({ identity: undefined, features: [] })
+  const callBackend = (call: (backend: Backend) => Promise<void>) =>
+    server.run(() =>
+      call(team.sdk.createBackend({ TOKEN_SECRET, BACKEND_SECRET }, { edge: 'https://edge.test' })),
+    )
+
+  return { team, joinNewRooms, leaveOnly, callBackend }
 }
 
-it('admits a user to further rooms, and counts them', async () => {
-  const { shard, joinNewRooms } = await fillList()
+it('admits a user to further rooms', async () => {
+  const { joinNewRooms } = await fillList()
 
   expect(await joinNewRooms(40)).toEqual([])
-  expect(shard.get(RATE_KEY)).toBeDefined()
 })
 
 it("refuses further rooms, and says why, once the day's are used up", async () => {
-  const { team, shard, joinNewRooms } = await fillList()
-  await joinNewRooms(1)
-  shard.put(RATE_KEY, (shard.get(RATE_KEY) as number) + 2 * DAY_MS)
+  const { team, joinNewRooms, leaveOnly } = await fillList()
+  leaveOnly(20)
 
-  expect(await joinNewRooms(40)).toEqual([expect.stringContaining('thousands of rooms')])
+  expect(await joinNewRooms(20)).toEqual([])
+  expect(await joinNewRooms(20)).toEqual([REFUSAL])
 
-  await team.advance(2 * DAY_MS)
-  expect(await joinNewRooms(1)).toEqual([])
+  await team.advance(DAY_MS)
+  expect(await joinNewRooms(20)).toEqual([])
+})
+
+it("goes on refusing after a revocation has emptied the user's list", async () => {
+  const { callBackend, joinNewRooms, leaveOnly } = await fillList()
+  leaveOnly(0)
+
+  await callBackend((backend) => backend.revoke('eve'))
+
+  expect(await joinNewRooms(20)).toEqual([REFUSAL])
+})
+
+it("admits the user again once the application's server has signed a thief out", async () => {
+  const { team, callBackend, leaveOnly } = await fillList()
+  leaveOnly(0)
+
+  await callBackend((backend) => backend.signOutEverywhere('eve'))
+
+  const owner = await team.device('eve', 'phone').open({ identity: undefined, features: [] })
+  const joinAll = (waypost: Waypost) => ['a', 'b', 'c'].map((name) => waypost.room(name).ready)
+  await owner.run((waypost) => Promise.all(joinAll(waypost)), 2 * SECOND)
 })

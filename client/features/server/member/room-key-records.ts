@@ -7,11 +7,6 @@ import type { RoomEpoch } from './room-log.ts'
 
 type Changes = Map<string, Uint8Array | undefined>
 
-/** What the room's document looked like when we last read its list of members. */
-export interface RoomRecord extends RoomEpoch {
-  readonly readAtMs: number
-}
-
 export interface HolderRecord extends KeyHolder {
   readonly room: string
 }
@@ -77,7 +72,8 @@ export class RoomKeyRecords {
     return this.#readRecord<LastRestore>(LAST_RESTORE_PATH)?.restoreId
   }
 
-  room(room: string): RoomRecord | undefined {
+  /** What the room's document looked like when we last read its list of members. */
+  room(room: string): RoomEpoch | undefined {
     return this.#readRecord(roomPath(room))
   }
 
@@ -107,12 +103,12 @@ export class RoomKeyRecords {
     return holder === undefined ? [] : [holder]
   }
 
-  saveRoom(room: string, record: RoomRecord): void {
+  saveRoom(room: string, record: RoomEpoch): void {
     this.#store.write(new Map([[roomPath(room), encodeRecord(record)]]))
   }
 
   /** Saves the room as it is after a rotation, and deletes the intent of that rotation. */
-  saveRotatedRoom(room: string, record: RoomRecord): void {
+  saveRotatedRoom(room: string, record: RoomEpoch): void {
     const changes: Changes = new Map([[roomPath(room), encodeRecord(record)]])
     changes.set(intentPath(room), undefined)
     this.#store.write(changes)

@@ -14,6 +14,7 @@ import type { RoomAccess } from '../../../../protocol/core/access/access.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
+import { KeyedRateLimiter, type Rate } from '../../../../protocol/core/base/token-bucket.ts'
 import { KIB } from '../../../../protocol/core/base/units.ts'
 import type { Charge } from '../../../../protocol/core/edge/allowance/payments.ts'
 import type { GroupRole } from '../../../../protocol/features/documents/entry.ts'
@@ -51,7 +52,8 @@ export const ROTATION_RETRY_MS = 30_000
  * If a client reports that the edge has denied its key, we read the ACL again, but at most this
  * often.
  */
-const REREAD_INTERVAL_MS = 10_000
+const REREAD_RATE: Rate = { perSecond: 1 / 10, burst: 1 }
+const REREAD_ROOMS_MAX = 10_000
 
 /**
  * The backend's own writes are not charged to any allowance, so we charge the user who causes
@@ -93,6 +95,7 @@ export class RoomKeys {
 
   /** The queue of each room that has a task running. */
   readonly #queues = new Map<string, SerialQueue>()
+  readonly #rereads = new KeyedRateLimiter(REREAD_ROOMS_MAX)
 
   constructor(ports: RoomKeyPorts) {
     this.#ports = ports
@@ -226,8 +229,8 @@ export class RoomKeys {
     // If the client reports that the edge has denied the very key that we have on record, either
     // the edge or we have lost data. The ACL then shows what is current.
     const isDenied = denied?.generation === recorded.generation && denied.role === role
-    const mayReread = this.#ports.nowMs() >= recorded.readAtMs + REREAD_INTERVAL_MS
-    return isDenied && mayReread ? this.#syncAndRotate(room, role) : recorded
+    const mayReread = isDenied && this.#rereads.take(room, REREAD_RATE, 1, this.#ports.nowMs()).ok
+    return mayReread ? this.#syncAndRotate(room, role) : recorded
   }
 
   #checkRate(userId: string, room: string): void {
@@ -423,15 +426,16 @@ export class RoomKeys {
         await acl.addGroup(role)
       }
 
-      // `acl.epoch` now reflects the changes above.
-      const record = { ...acl.epoch, readAtMs: this.#ports.nowMs() }
+      // The epoch now reflects the changes above. Any member can make us read it, so we write only
+      // if it is new.
+      const { epoch } = acl
       if (mustRotate) {
-        this.#records.saveRotatedRoom(room, record) // This also deletes the intent.
-      } else {
-        this.#records.saveRoom(room, record)
+        this.#records.saveRotatedRoom(room, epoch) // This also deletes the intent.
+      } else if (epoch.roles.join() !== recorded.roles.join()) {
+        this.#records.saveRoom(room, epoch)
       }
 
-      return acl.epoch
+      return epoch
     })
   }
 

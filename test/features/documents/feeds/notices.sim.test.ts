@@ -104,6 +104,24 @@ it('tells a removed member nothing more', async () => {
   expect(newestPost()?.number).toBe(1)
 })
 
+it("ignores the posts that a removed member makes in a copy, stored as a room's document", async () => {
+  const { team, ada, bob, shared } = await startConversation()
+  const copy = await openCopy(bob, shared.document.url)
+  await copy.close()
+  await shared.run(({ members }) => members.remove({ userId: 'bob' }))
+
+  bob.page.intercept = (request, forward) => {
+    const isSocket = /documents\/[\w-]+\?/.test(request.url)
+    Object.assign(request, { url: isSocket ? `${request.url}&room=team` : request.url })
+    return forward()
+  }
+  const { document } = await openCopy(bob, shared.document.url)
+  await (await openFeedCopy(bob, { document })).post('You are fired')
+  await team.advance(SECOND)
+
+  expect((await watchNewestPost(ada))()).toBeUndefined()
+})
+
 it('sends no notices in a document with many members', async () => {
   const { team, bob, chat, add } = await startConversation()
   const addNext = async (index: number) => {

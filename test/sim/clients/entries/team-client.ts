@@ -26,6 +26,7 @@ export {
 } from '../../../../client/features/documents/index.ts'
 export { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 export { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+export { createBackend } from '../../../../client/features/server/index.ts'
 export { openTopic } from '../../../../client/features/topics/index.ts'
 export { runReplacement } from '../../../../client/features/users/api.ts'
 export { getUsers } from '../../../../client/features/users/index.ts'

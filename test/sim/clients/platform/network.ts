@@ -214,7 +214,7 @@ export class Connection {
 }
 
 export function fakeFetch(
-  url: URL,
+  target: URL | FakeRequest,
   { signal, ...options }: RequestOptions & { readonly signal?: AbortSignal } = {},
 ): Promise<FakeResponse> {
   return new Promise((resolve, reject) => {
@@ -226,7 +226,7 @@ export function fakeFetch(
     }
     signal?.addEventListener('abort', abort)
 
-    const request = new FakeRequest(url, options)
+    const request = target instanceof FakeRequest ? target : new FakeRequest(target, options)
     if (request.body !== null) {
       request.headers.set('Content-Length', `${request.bodyBytes}`)
     }
@@ -234,7 +234,10 @@ export function fakeFetch(
     connection.toEdge(async () => {
       const { page } = connection
       const response = await page.askEdge(request, signal)
-      page.stage.log?.(page.name, `  ${request.method} ${url.pathname}: ${response.status}`)
+      page.stage.log?.(
+        page.name,
+        `  ${request.method} ${new URL(request.url).pathname}: ${response.status}`,
+      )
       connection.toPage(() => {
         connection.end()
         signal?.removeEventListener('abort', abort)
