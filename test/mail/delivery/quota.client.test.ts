@@ -62,7 +62,7 @@ it('a new mailbox that is refused because the allowance is exhausted reports the
   const newcomer = await open('newcomer')
   await expect
     .poll(newcomer.status)
-    .toMatchObject({ state: 'connecting', error: expect.stringContaining('quota') })
+    .toMatchObject({ state: 'connecting', error: expect.stringContaining('allowance') })
   await restoreAllowance()
   await hasMailbox(newcomer)
   expect(newcomer.status()?.error).toBeUndefined()

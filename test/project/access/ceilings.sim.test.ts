@@ -70,17 +70,24 @@ describe('the rates', () => {
 describe("a user's own allowance", () => {
   it('is not charged for opening a document, although the list of documents changes', async () => {
     const team = await startTeam()
-    const tab = await team.device('ada').open()
-    await tab.run((waypost) => team.sdk.watchDocuments(waypost, () => {}))
-    const openAndClose = async () => {
-      await (await openCopy(tab, 'plan')).run((document) => document.sync().then(document.close))
-      await team.advance(MINUTE)
+    const [ada, bob] = [await team.device('ada').open(), await team.device('bob').open()]
+    await ada.run((waypost) => team.sdk.watchDocuments(waypost, () => {}))
+    await team.advance(SECOND)
+
+    const urls: string[] = []
+    for (const index of range(30)) {
+      const plan = await openCopy(bob, `plan ${index}`)
+      await plan.run(({ members }) => members.add({ userId: 'ada' }, 'read'))
+      urls.push(plan.document.url)
     }
 
-    await openAndClose()
+    await team.advance(MINUTE)
+    await bob.close()
     const rowsBefore = listOwnRows(team)
-    for (const _ of range(10)) {
-      await openAndClose()
+
+    for (const url of urls) {
+      await (await openCopy(ada, url)).run((document) => document.sync().then(document.close))
+      await team.advance(MINUTE)
     }
 
     expect(listOwnRows(team)).toEqual(rowsBefore)
@@ -185,6 +192,21 @@ describe('a login with too many rooms open', () => {
     await laptop.run(() => Promise.all(rooms.slice(0, 200).map((room) => room.close())))
     await team.advance(2 * MINUTE)
     expect(last.state).toBe('online')
+  })
+
+  it('tries the last one only about once a minute', async () => {
+    const { team, laptop } = await openTooMany()
+    await team.advance(5 * MINUTE)
+    let attempts = 0
+    laptop.page.intercept = (request, forward) => {
+      attempts += Number(request.url.includes(`/rooms/room%20${OBJECTS_PER_LOGIN_MAX}`))
+      return forward()
+    }
+
+    await team.advance(3 * MINUTE)
+
+    expect(attempts).toBeGreaterThan(0)
+    expect(attempts).toBeLessThan(6)
   })
 
   it("does not keep the user's other devices out", async () => {

@@ -3,7 +3,6 @@
 
 import { expect, it } from 'vitest'
 import type { Backend } from '../../../client/features/server/index.ts'
-import type { Waypost } from '../../../client/index.ts'
 import { FULL_BUCKET, overdraw } from '../../../protocol/core/base/token-bucket.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { NEW_OBJECTS_RATE, OBJECTS_PER_LOGIN_MAX } from '../../../protocol/features/users/limits.ts'
@@ -89,6 +88,8 @@ it("admits the user again once the application's server has signed a thief out",
   await callBackend((backend) => backend.signOutEverywhere('eve'))
 
   const owner = await team.device('eve', 'phone').open({ identity: undefined, features: [] })
-  const joinAll = (waypost: Waypost) => ['a', 'b', 'c'].map((name) => waypost.room(name).ready)
-  await owner.run((waypost) => Promise.all(joinAll(waypost)), 2 * SECOND)
+  const rooms = await owner.run((waypost) => ['a', 'b', 'c'].map((name) => waypost.room(name)))
+  await team.advance(2 * SECOND)
+
+  expect(rooms.map(({ state }) => state)).toEqual(['online', 'online', 'online'])
 })

@@ -106,6 +106,7 @@ it('tells a removed member nothing more', async () => {
 
 it("ignores the posts that a removed member makes in a copy, stored as a room's document", async () => {
   const { team, ada, bob, shared } = await startConversation()
+  const newestPost = await watchNewestPost(ada)
   const copy = await openCopy(bob, shared.document.url)
   await copy.close()
   await shared.run(({ members }) => members.remove({ userId: 'bob' }))
@@ -119,7 +120,7 @@ it("ignores the posts that a removed member makes in a copy, stored as a room's 
   await (await openFeedCopy(bob, { document })).post('You are fired')
   await team.advance(SECOND)
 
-  expect((await watchNewestPost(ada))()).toBeUndefined()
+  expect(newestPost()).toBeUndefined()
 })
 
 it('sends no notices in a document with many members', async () => {
