@@ -1,7 +1,7 @@
 // Sends a request to the login handler. This file is not loaded on demand, so that the first
 // request is under way while login-handler.ts, which reads the answers, is still downloading.
 
-import { type LoginRequest, SCOPES_PER_REQUEST_MAX } from '../../../protocol/core/access/login.ts'
+import type { LoginRequest, SCOPES_PER_REQUEST_MAX } from '../../../protocol/core/access/login.ts'
 import type { ClientOptions } from '../api.ts'
 
 /** The handler's URL, or a function that calls the handler in place of `fetch`. */
@@ -12,6 +12,9 @@ export type Auth = NonNullable<ClientOptions['auth']>
  * reconnecting.
  */
 const ANSWER_TIMEOUT_MS = 15_000
+
+/** Importing the value would put the rules of access into every page's first download. */
+const SCOPES_MAX: typeof SCOPES_PER_REQUEST_MAX = 50
 
 /** How long a device waits for the handler before it starts offline, as its last user. */
 const OFFLINE_AFTER_MS = 5_000
@@ -91,7 +94,7 @@ export function sendFirstRequest(
   // An application usually opens its first rooms just after creating the client. We let it finish,
   // because a user with many rooms would otherwise need a second request for their tokens.
   const request = Promise.resolve().then((): LoginRequest => {
-    const scopes = [...rooms.keys()].slice(0, SCOPES_PER_REQUEST_MAX)
+    const scopes = [...rooms.keys()].slice(0, SCOPES_MAX)
     return { action: 'connect', wantsSecret, scopes }
   })
 
