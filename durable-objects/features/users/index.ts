@@ -286,8 +286,8 @@ class DirectoryShard implements DirectoryService {
     let status = this.#checkTokenNow(tokenInfo, object)
 
     // The user's list of objects is full, so we drop some unused ones, and retry.
-    if (status === 'too-many-open') {
-      await this.#sockets.dropUnused(tokenInfo.userId)
+    // Other sockets may take the places first.
+    while (status === 'too-many-open' && (await this.#sockets.dropUnused(tokenInfo.userId))) {
       status = this.#checkTokenNow(tokenInfo, object)
     }
 
@@ -323,8 +323,8 @@ class DirectoryShard implements DirectoryService {
     return this.#sockets.recheck({ userId, peerIds })
   }
 
-  refillSocketRate(userId: string): void {
-    this.#sockets.refillRate(userId)
+  refillSocketRate(userId: string, { isByServer }: { isByServer: boolean }): void {
+    this.#sockets.refillRate(userId, isByServer)
   }
 
   announceBan(userId: string, knownEverywhereAtMs: number): Promise<number> {

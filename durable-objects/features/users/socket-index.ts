@@ -16,11 +16,13 @@ import {
   type TokenInfo,
   type TokenStatus,
 } from '../../../protocol/core/access/revocation.ts'
-import { FULL_BUCKET, take } from '../../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET, overdraw, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import {
   NEW_OBJECTS_RATE,
+  OBJECT_REFILLS_RATE,
   OBJECTS_PER_LOGIN_MAX,
+  OBJECTS_PER_REFILL,
   OBJECTS_PER_USER_MAX,
 } from '../../../protocol/features/users/limits.ts'
 import { callHolder, type HolderCall, refreshBansIn } from '../../core/sockets/socket-holders.ts'
@@ -37,7 +39,11 @@ interface UserRow {
   readonly objects: readonly ListedObject[]
   /** The token bucket of `NEW_OBJECTS_RATE`, from which each new object takes one. */
   readonly bucket: number
+  /** The token bucket of `OBJECT_REFILLS_RATE`. */
+  readonly refillBucket: number
 }
+
+const NEW_ROW: UserRow = { objects: [], bucket: FULL_BUCKET, refillBucket: FULL_BUCKET }
 
 interface Survey {
   readonly userId: string
@@ -48,6 +54,8 @@ interface Survey {
   readonly withNewSocket: ObjectAddress[]
 }
 
+const isUnused = (answer: unknown) => answer === false || answer === 'gone'
+
 const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
 
 /** Holds the time until which an object may not know of the user's latest ban. */
@@ -57,6 +65,8 @@ export class SocketIndex {
   readonly #kv: SyncKvStorage
   readonly #env: ServiceEnv
   readonly #surveys = new Set<Survey>()
+  /** The survey of a sample that is under way, by user. */
+  readonly #samplings = new Map<string, Promise<boolean>>()
 
   constructor(kv: SyncKvStorage, env: ServiceEnv) {
     this.#kv = kv
@@ -91,21 +101,46 @@ export class SocketIndex {
     return 'valid'
   }
 
-  /** Call this once a thief is locked out, who may have used up `NEW_OBJECTS_RATE`. */
-  refillRate(userId: string): void {
-    this.#update(userId, { bucket: FULL_BUCKET })
+  /**
+   * Call this when the user's other logins have been ended, because a thief may have used up
+   * `NEW_OBJECTS_RATE`. A thief can end them too, so only the server can do this without a limit.
+   */
+  refillRate(userId: string, isByServer: boolean): void {
+    const { bucket, refillBucket } = this.#read(userId)
+    const nowMs = Date.now()
+    const permit = take(refillBucket, OBJECT_REFILLS_RATE, 1, nowMs)
+
+    if (isByServer) {
+      this.#update(userId, { bucket: FULL_BUCKET })
+    } else if (permit.ok) {
+      const refilled = overdraw(bucket, NEW_OBJECTS_RATE, -OBJECTS_PER_REFILL, nowMs)
+      this.#update(userId, { bucket: refilled, refillBucket: permit.paidUntilMs })
+    }
   }
 
   /**
    * Asks some of the listed objects whether they still have a socket, and drops those that have
-   * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
+   * none. The sample is random, so that long-lived sockets cannot hide the unused entries. Resolves
+   * to true if it has found any.
+   *
+   * Callers share a survey, because hundreds of sockets can arrive while one is under way.
    */
-  async dropUnused(userId: string): Promise<void> {
+  dropUnused(userId: string): Promise<boolean> {
+    const sampling =
+      this.#samplings.get(userId) ??
+      this.#surveySample(userId).finally(() => this.#samplings.delete(userId))
+
+    this.#samplings.set(userId, sampling)
+    return sampling
+  }
+
+  async #surveySample(userId: string): Promise<boolean> {
     const { objects } = this.#read(userId)
     const start = Math.floor(Math.random() * objects.length)
     const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
 
-    await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
+    const answers = await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
+    return answers.some(isUnused)
   }
 
   /**
@@ -150,7 +185,7 @@ export class SocketIndex {
     this.#surveys.delete(survey)
 
     const unused = objects
-      .filter((_, index) => answers[index] === false || answers[index] === 'gone')
+      .filter((_, index) => isUnused(answers[index]))
       .filter((object) => !includesObject(survey.withNewSocket, object))
 
     // Another survey may have dropped some of them meanwhile.
@@ -164,7 +199,7 @@ export class SocketIndex {
   }
 
   #read(userId: string): UserRow {
-    return this.#kv.get(socketsKey(userId)) ?? { objects: [], bucket: FULL_BUCKET }
+    return this.#kv.get(socketsKey(userId)) ?? NEW_ROW
   }
 
   #update(userId: string, fields: Partial<UserRow>): void {

@@ -33,6 +33,10 @@ export const OBJECTS_PER_LOGIN_MAX = 400
  * for 5,000 rooms with their documents in a day.
  */
 export const NEW_OBJECTS_RATE: Rate = { perSecond: 10_000 / 86_400, burst: 10_000 }
+/** Ending the other logins gives this many back, for moving documents to a new identity. */
+export const OBJECTS_PER_REFILL = 500
+/** This is more often than one stolen login can end the others. */
+export const OBJECT_REFILLS_RATE: Rate = { perSecond: 8 / 86_400, burst: 8 }
 
 /** Maximum size of the note that a replacement leaves for the user's other devices. */
 export const NOTE_BYTES_MAX = 4 * KIB

@@ -33,8 +33,8 @@ interface UserService {
    * Resolves to the number of objects that could not be reached.
    */
   recheckSockets(userId: string): Promise<number>
-  /** Lets the user open as many new rooms and documents as at the start of a day. */
-  refillSocketRate(userId: string): void
+  /** Lets the user open new rooms and documents again, after their logins have been ended. */
+  refillSocketRate(userId: string, options: { isByServer: boolean }): void
   /**
    * Brings a ban to the recorded objects, and to those that are recorded before the given time.
    * Resolves to the number of objects that have not confirmed it.

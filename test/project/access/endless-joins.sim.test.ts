@@ -1,12 +1,18 @@
 // Tests that joining ever new rooms costs a user no allowance, but cannot make the directory write
 // without end.
 
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { Backend } from '../../../client/features/server/index.ts'
 import { FULL_BUCKET, overdraw } from '../../../protocol/core/base/token-bucket.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { NEW_OBJECTS_RATE, OBJECTS_PER_LOGIN_MAX } from '../../../protocol/features/users/limits.ts'
-import { SECOND, startTeam } from '../../sim/clients/team.ts'
+import {
+  ENTRY_CACHE_MS,
+  NEW_OBJECTS_RATE,
+  OBJECT_REFILLS_RATE,
+  OBJECTS_PER_LOGIN_MAX,
+} from '../../../protocol/features/users/limits.ts'
+import { FakeRequest } from '../../sim/clients/platform/http.ts'
+import { SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
 const LIST_KEY = 'sockets/"eve"'
@@ -47,13 +53,15 @@ async function fillList() {
   }
 
   const server = await team.device('server').open({ identity: undefined, features: [] })
-  const callBackend = (call: (backend: Backend) => Promise<void>) =>
+  const callBackend = (call: (backend: Backend) => Promise<unknown>) =>
     server.run(() =>
       call(team.sdk.createBackend({ TOKEN_SECRET, BACKEND_SECRET }, { edge: 'https://edge.test' })),
     )
 
   return { team, joinNewRooms, leaveOnly, callBackend }
 }
+
+type Scene = Awaited<ReturnType<typeof fillList>>
 
 it('admits a user to further rooms', async () => {
   const { joinNewRooms } = await fillList()
@@ -81,15 +89,52 @@ it("goes on refusing after a revocation has emptied the user's list", async () =
   expect(await joinNewRooms(20)).toEqual([REFUSAL])
 })
 
-it("admits the user again once the application's server has signed a thief out", async () => {
-  const { team, callBackend, leaveOnly } = await fillList()
-  leaveOnly(0)
+describe('after a thief has used up the rate', () => {
+  /** Resolves to true if a new device gets into a few rooms after `endLogins`. */
+  async function admitsAfter(scene: Scene, endLogins: (backend: Backend) => Promise<unknown>) {
+    const { team, callBackend, leaveOnly } = scene
+    leaveOnly(0)
+    await callBackend(endLogins)
+    await team.advance(ENTRY_CACHE_MS)
 
-  await callBackend((backend) => backend.signOutEverywhere('eve'))
+    const access = { loggedInAt: new Date(team.world.nowMs) }
+    const owner = await team.device('eve').open({ identity: undefined, features: [], access })
+    const rooms = await owner.run((waypost) => [...'abcdef'].map((name) => waypost.room(name)))
+    for (const room of rooms) {
+      room.on('state', () => {})
+    }
+    await team.advance(2 * SECOND)
 
-  const owner = await team.device('eve', 'phone').open({ identity: undefined, features: [] })
-  const rooms = await owner.run((waypost) => ['a', 'b', 'c'].map((name) => waypost.room(name)))
-  await team.advance(2 * SECOND)
+    const isAdmitted = rooms.every(({ state }) => state === 'online')
+    await owner.close()
+    return isAdmitted
+  }
 
-  expect(rooms.map(({ state }) => state)).toEqual(['online', 'online', 'online'])
+  const askAsUser = (team: Team) => (backend: Backend) => {
+    const body = JSON.stringify({ action: 'sign-out-everywhere' })
+    const headers = { 'Content-Type': 'application/json' }
+    const request = new FakeRequest('https://app.test/', { method: 'POST', headers, body })
+
+    const access = { userId: 'eve', loggedInAt: new Date(team.world.nowMs) }
+    return backend.authorize(request as unknown as Request, access)
+  }
+
+  it('the user gets in by ending all logins, but only a few times a day', async () => {
+    const scene = await fillList()
+
+    const outcomes: boolean[] = []
+    while (outcomes.length <= OBJECT_REFILLS_RATE.burst) {
+      outcomes.push(await admitsAfter(scene, askAsUser(scene.team)))
+    }
+
+    expect(outcomes.indexOf(false)).toBe(OBJECT_REFILLS_RATE.burst)
+  })
+
+  it("the application's server can always let the user in", async () => {
+    const scene = await fillList()
+
+    for (let count = 0; count <= OBJECT_REFILLS_RATE.burst; count++) {
+      expect(await admitsAfter(scene, (backend) => backend.signOutEverywhere('eve'))).toBe(true)
+    }
+  })
 })

@@ -151,8 +151,9 @@ export async function refillReserveAndUnban(
 ): Promise<void> {
   const payer = await getUserPayer(c, userId)
   await getLedger(c.env, payer).refillReserve(payer, refill)
-  if (refill.isByServer) {
-    await getDirectoryShard(c, userId).refillSocketRate(userId)
+  if (refill.cause === 'logins') {
+    const isByServer = refill.isByServer === true
+    await getDirectoryShard(c, userId).refillSocketRate(userId, { isByServer })
   }
 
   const entry = await getDirectoryShard(c, userId).entry(userId)
