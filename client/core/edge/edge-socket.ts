@@ -351,7 +351,7 @@ export class EdgeSocket {
   onLost(): void {
     const outcome = this.#describeFailure()
     this.#options.edges.loadError ??= asLoadError(this.cause)
-    this.#markDisconnected()
+    this.#markDisconnected({ wasLeft: false })
     this.#options.edges.recordOutcome(this.edge, outcome)
   }
 
@@ -372,7 +372,7 @@ export class EdgeSocket {
    * socket.
    */
   stop(reason?: string): void {
-    this.#markDisconnected()
+    this.#markDisconnected({ wasLeft: reason === undefined || reason === 'left' })
     this.#credentialsRequest?.abort()
 
     const { edges } = this.#options
@@ -396,12 +396,12 @@ export class EdgeSocket {
     }
   }
 
-  #markDisconnected(): void {
+  #markDisconnected({ wasLeft }: { wasLeft: boolean }): void {
     this.#leaseRenewal.abort()
 
     if (this.#isAccepted) {
       this.#isAccepted = false
-      this.#options.edges.removeSocket()
+      this.#options.edges.removeSocket(wasLeft)
     }
   }
 

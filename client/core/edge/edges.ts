@@ -31,8 +31,8 @@ export interface EdgeEvents {
   online(isOnline: boolean, hadOutage: boolean): void
   /**
    * The user's access rights may have changed without our noticing. This is emitted when a socket
-   * opens after one had closed, and when the edge demands that a socket prove its access again at
-   * once.
+   * opens after one was lost or all had closed, and when the edge demands that a socket prove its
+   * access again at once.
    */
   accessInDoubt(): void
 }
@@ -73,7 +73,7 @@ export class Edges {
   loadError: WaypostError | undefined
   readonly #diagnoses = new Map<Edge, Promise<void>>()
   #openSockets = 0
-  /** True if the latest change was that a socket closed. */
+  /** True if we may have missed a revocation since a socket last opened. */
   #awaitsReconnection = false
   readonly #closing = new AbortController()
 
@@ -121,11 +121,13 @@ export class Edges {
     this.failover?.recordOutcome(edge, 'accepted')
   }
 
-  /** Call this when an accepted socket has closed. */
-  removeSocket(): void {
+  /** Call this when an accepted socket has closed. `wasLeft` is true if its owner has closed it. */
+  removeSocket(wasLeft: boolean): void {
     this.#openSockets--
     this.events.emit('online', this.isOnline, this.hasOutage)
-    this.#awaitsReconnection = true
+
+    // A socket that stays open hears of a revocation, unless a network failure has hit it too.
+    this.#awaitsReconnection ||= !wasLeft || !this.isOnline
   }
 
   moveTo(edge: Edge): void {

@@ -26,6 +26,20 @@ const identify = (tab: Tab, peer: Tab) =>
 const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.room('lobby').ready)
 const issuedAgo = (ms: number) => ({ issuedAt: new Date(team.world.nowMs - ms) })
 
+it('does not enrol again whenever a page moves on to another room', async () => {
+  const ada = await open('ada', 'laptop', { features: [] })
+  await joinLobby(ada)
+  const enrolments: string[] = []
+  team.log = (_who, what) => what.includes('PUT /v1/users/me') && enrolments.push(what)
+
+  for (const name of ['one', 'two', 'three']) {
+    await ada.run(async (waypost) => (await waypost.room(name).ready).close())
+    await team.advance(MINUTE)
+  }
+
+  expect(enrolments).toEqual([])
+})
+
 it('finds a user in both directions as soon as the client is ready, with the same safety number', async () => {
   const ada = await open('ada')
   expect(ada.waypost.userId).toBe('ada')
