@@ -75,7 +75,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/features/server/jobs.ts#decodeJob',
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
-    'client/features/documents/open-documents.ts',
+    'client/features/documents/open-replica.ts',
     'client/features/monitoring/telemetry.ts',
     'protocol/features/agreement/crypto/signatures.ts',
     'protocol/core/admission/proof-of-work-solver.ts',

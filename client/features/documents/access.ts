@@ -94,6 +94,15 @@ export interface DocumentOrigin {
   readonly room?: string
 }
 
+/** The document to which a target has led. */
+export interface FoundDocument {
+  readonly access: DocumentAccess
+  readonly origin: DocumentOrigin
+
+  /** True if this device has erased the document, which therefore needs no initial content. */
+  readonly wasDeleted?: boolean
+}
+
 /**
  * A document's log lives on one edge, so documents always use the first, even if rooms fail over.
  */

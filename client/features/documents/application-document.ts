@@ -39,13 +39,16 @@ import {
 } from '../../host/index.ts'
 import type { PrivateDocumentEvents, Role } from './api.ts'
 import type { DocumentTarget } from './document-url.ts'
-import { LocalDocument, openDocumentChannel, reportUncaught } from './local-document.ts'
+import { LocalDocument } from './local-document.ts'
+import { openVaultChannel, reportUncaught, type VaultStore } from './local-vault.ts'
 import type { MemberList } from './members/member-list.ts'
-import type { OpenDocuments, OpenSettings } from './open-documents.ts'
+import type { OpenSettings } from './open-replica.ts'
+import type { OpenVaults } from './open-vaults.ts'
 import { DocumentPresence } from './peers/presence.ts'
 import type { Replica } from './replica.ts'
 import { derivePasswordSeed, toShortcutKey } from './storage/keys.ts'
-import { type DocumentStore, readStoredContent } from './storage/stored-copy.ts'
+import { readStoredContent } from './storage/stored-copy.ts'
+import type { Vault } from './vault.ts'
 import type { Doc } from './yjs.ts'
 
 /** How long closing waits for the replica, if nothing else can save the edits. */
@@ -65,7 +68,8 @@ export interface DocumentSettings extends OpenSettings {
 
 /** What the application's calls need. It exists once we are admitted. */
 export interface Engine {
-  readonly documents: OpenDocuments
+  readonly vaults: OpenVaults
+  readonly vault: Vault
   readonly replica: Replica
 
   /** Undefined for a room's document. */
@@ -91,7 +95,7 @@ export function preload<Code>(download: () => Promise<Code>): () => Promise<Code
 }
 
 // Without the annotation, a Worker that imports only `fields` would contain the whole client.
-const loadEngine = /* @__PURE__ */ preload(() => import('./open-documents.ts'))
+export const loadEngine = /* @__PURE__ */ preload(() => import('./open-replica.ts'))
 
 /**
  * A client's documents, until they have closed without losing edits, or the application has been
@@ -118,7 +122,7 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
 
   getClientEarly(waypost, 'openDocument').hasEditsInMemory = () =>
     [...documents].some(({ local, resource }) => {
-      return !resource.closed.aborted && local.hasUnsentEdits && !local.copy.isStored
+      return !resource.closed.aborted && local.hasUnsentEdits && !local.vault.isStored
     })
 
   waypost.signal.addEventListener('abort', () => delayClose(waypost, closeAll()))
@@ -139,7 +143,7 @@ export class ApplicationDocument {
   readonly events = new Listeners<{ status(): void }>('document', ['status'])
 
   /** These are set by the second and the third step. */
-  replica: Replica | undefined
+  vault: Vault | undefined
   engine: Engine | undefined
 
   /** Resolves after the second step, to the function that takes the third. */
@@ -182,7 +186,7 @@ export class ApplicationDocument {
     this.#reported = this.#reportedFields
 
     const { local } = this
-    local.onChange = this.#update
+    local.vault.onChange = this.#update
     local.doc.once('destroy', () => void resource.end())
 
     // The application may go on using a Y.Doc of its own, or reopen the document with ours.
@@ -201,7 +205,7 @@ export class ApplicationDocument {
     getApplicationDocuments(waypost).add(this)
 
     resource.onEnd = (error) => this.#close(error)
-    resource.timeoutError = () => resource.error ?? this.replica?.connectionError
+    resource.timeoutError = () => resource.error ?? this.vault?.connectionError
 
     this.whenStarted = this.#start(
       predecessor || earlierEnd ? Promise.all([predecessor, earlierEnd]) : undefined,
@@ -215,7 +219,7 @@ export class ApplicationDocument {
   /** An editor that follows the role must stop once a failure has ended all saving. */
   get role(): Role | undefined {
     const hasFailed = this.resource.closed.aborted && this.resource.error !== undefined
-    return hasFailed ? undefined : (this.replica?.status ?? this.local).role
+    return hasFailed ? undefined : (this.vault?.status ?? this.local).role
   }
 
   /** True if an editor may be attached, whose edits must be saved after syncing has stopped. */
@@ -232,14 +236,14 @@ export class ApplicationDocument {
   /** Passes the state on to the handles. Call it whenever anything may have changed. */
   readonly #update = (): void => {
     const { resource, local } = this
-    const status = this.engine?.replica.status
+    const status = this.engine?.vault.status
     const isCurrent = status?.isSynced && this.engine?.replica.live.hasHeardOthers
     const error = this.#findError()
 
     // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
     // second stage of closing, as we do if the application has never used the document.
     if (local.isDiscarded || status?.hasEnded) {
-      const maySaveEdits = this.isInUse && !local.copy.isFrozen && error?.code !== 'discarded'
+      const maySaveEdits = this.isInUse && !local.vault.isFrozen && error?.code !== 'discarded'
       if (maySaveEdits) {
         resource.setState('closed', error)
       } else {
@@ -266,12 +270,12 @@ export class ApplicationDocument {
   /** Keeps the current error if the new one says the same, so that retries cause no events. */
   #findError(): WaypostError | undefined {
     const current = this.resource.error
-    const error = this.replica ? this.#findReplicaError(this.replica) : this.#findLocalError()
+    const error = this.vault ? this.#findVaultError(this.vault) : this.#findLocalError()
 
     return error?.message === current?.message ? current : error
   }
 
-  #findReplicaError({ status, error, connectionError }: Replica): WaypostError | undefined {
+  #findVaultError({ status, error, connectionError }: Vault): WaypostError | undefined {
     if (this.resource.isReady || (this.engine && (this.local.hadContent || status.hasEnded))) {
       const lasting = asLimitError(connectionError) ?? this.#findLoadError(connectionError)
       return error ?? (status.hasEnded ? undefined : lasting)
@@ -288,12 +292,12 @@ export class ApplicationDocument {
   }
 
   #findLocalError(): WaypostError | undefined {
-    const { isDiscarded, copy, role, hasDiverged } = this.local
+    const { isDiscarded, vault, role, hasDiverged } = this.local
     if (isDiscarded) {
       return problemError('discarded')
     }
-    if (copy.failure !== undefined) {
-      return problemError('storage-failed', copy.failure)
+    if (vault.failure !== undefined) {
+      return problemError('storage-failed', vault.failure)
     }
     if (role === 'read' && hasDiverged) {
       return problemError('read-only')
@@ -329,22 +333,29 @@ export class ApplicationDocument {
       })
     }
 
-    const { documents, memberCode, found } = await this.#findKey(signal)
+    const { code, vaults, memberCode, found } = await this.#findKey(signal)
 
-    if (local.copy.id !== undefined && local.copy.id !== toBase64url(found.access.id)) {
+    if (local.vault.id !== undefined && local.vault.id !== toBase64url(found.access.id)) {
       throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
         reason: 'identity-replaced',
         hint: 'Open it again, and pass this `doc` to keep the content.',
       })
     }
 
-    const { replica, admit } = await documents.open(found, this.#settings, local, this.presence)
-    this.replica = replica
-    replica.events.add('status', () => {
+    const { replica, admit } = await code.openReplica(
+      vaults,
+      found,
+      this.#settings,
+      local,
+      this.presence,
+    )
+    const { vault } = replica
+    this.vault = vault
+    vault.events.add('status', () => {
       this.engine?.members?.followStatus()
       this.#update()
     })
-    void local.copy.commit().then(() => this.#earlyStorage?.close())
+    void local.vault.commit().then(() => this.#earlyStorage?.close())
     this.#forgetRecoveredLosses()
 
     return async () => {
@@ -352,8 +363,8 @@ export class ApplicationDocument {
       await admit(resource.closed)
 
       const members =
-        memberCode && new memberCode.MemberList(documents, replica, found.origin.name, resource)
-      this.engine = { documents, replica, members }
+        memberCode && new memberCode.MemberList(vaults, replica, found.origin.name, resource)
+      this.engine = { vaults, vault, replica, members }
 
       this.#update()
       members?.emitMembers()
@@ -367,14 +378,14 @@ export class ApplicationDocument {
     let hasCode = false
 
     const find = async () => {
-      const [engineCode, memberCode] = await Promise.all([
+      const [code, memberCode] = await Promise.all([
         loadEngine(),
         this.#settings.loadMemberList?.(),
       ])
       hasCode = true
 
-      const documents = engineCode.getOpenDocuments(this.waypost)
-      return { documents, memberCode, found: await documents.find(this.target) }
+      const vaults = code.getOpenVaults(this.waypost)
+      return { code, vaults, memberCode, found: await vaults.find(this.target, code.findAccess) }
     }
 
     const onFailure = (error: WaypostError) => {
@@ -395,7 +406,7 @@ export class ApplicationDocument {
    * the document's key has stored none, so its only edits are those in memory.
    */
   whenUnsentWorkIsLoaded(): Promise<unknown> {
-    const isLoaded = this.local.copy.id !== undefined
+    const isLoaded = this.local.vault.id !== undefined
     return isLoaded ? this.whenStarted : Promise.race([this.whenStarted, this.#keyMissing.promise])
   }
 
@@ -445,7 +456,7 @@ export class ApplicationDocument {
 
     // With logins we wait for the server, and meanwhile another tab may discard what we have read.
     let isOutdated = false
-    const channel = openDocumentChannel(stored.store, stored.content.id)
+    const channel = openVaultChannel(stored.store, stored.content.id)
     channel?.addEventListener('message', () => {
       isOutdated = true
     })
@@ -467,7 +478,7 @@ export class ApplicationDocument {
     const seed = await derivePasswordSeed(this.waypost, network, this.target)
     const id = await storage.get(await toShortcutKey(suite.hash, identityId, this.target, seed))
 
-    const store: DocumentStore = {
+    const store: VaultStore = {
       identityId,
       network,
       storage,
@@ -488,31 +499,32 @@ export class ApplicationDocument {
 
     // Only a replica can save these edits. It can start even while the client is closing.
     const needsReplica = local.hasEditsAtRisk && error === undefined && !resource.client?.isIdle
-    if (this.replica === undefined && needsReplica) {
+    if (this.vault === undefined && needsReplica) {
       await withDeadline(started, CLOSE_WAIT_MS, () => {})
     }
 
     this.#givingUp.abort(resource.closed.reason)
-    if (this.replica === undefined) {
+    if (this.vault === undefined) {
       await withDeadline(
         started,
         LOADING_WAIT_MS,
-        () => void started.then(() => this.replica?.close()),
+        () => void started.then(() => this.vault?.close()),
       )
     }
 
-    await this.replica?.close()
+    await this.vault?.close()
 
     // If the device's storage hangs, `saved` stays `memory`.
-    const stored = local.close().then(() => this.#earlyStorage?.close())
-    await withDeadline(stored, this.replica ? LOADING_WAIT_MS : CLOSE_WAIT_MS, () => {})
+    local.detach()
+    const stored = local.vault.close().then(() => this.#earlyStorage?.close())
+    await withDeadline(stored, this.vault ? LOADING_WAIT_MS : CLOSE_WAIT_MS, () => {})
 
-    if (this.replica === undefined && local.hasUnsentEdits && local.copy.isStored) {
+    if (this.vault === undefined && local.hasUnsentEdits && local.vault.isStored) {
       void this.#sendInBackground()
     }
 
     // A Y.Doc that had diverged before it was passed to us has lost nothing here.
-    const wasRefusedAsDiverged = this.replica === undefined && error?.code === 'discarded'
+    const wasRefusedAsDiverged = this.vault === undefined && error?.code === 'discarded'
     if (local.hasEditsAtRisk && !wasRefusedAsDiverged) {
       this.#loss = this.#describeLoss(error)
     } else {
@@ -527,8 +539,8 @@ export class ApplicationDocument {
 
     try {
       await this.#followClient(waypost.signal)
-      const { getOpenDocuments } = await loadEngine()
-      getOpenDocuments(waypost).syncInBackground({ hasUnsentWork: true })
+      const { getOpenVaults } = await loadEngine()
+      getOpenVaults(waypost).syncInBackground({ hasUnsentWork: true })
     } catch (error) {
       // We have no feature host to report to, because that is part of the code which may be
       // missing. A client that has closed ignores the report.
@@ -537,11 +549,11 @@ export class ApplicationDocument {
   }
 
   #describeLoss(closedBy: WaypostError | undefined): WaypostError {
-    const replica = this.replica
-    const isEvicted = this.local.copy.store?.isEvicted()
+    const { vault } = this
+    const isEvicted = this.local.vault.store?.isEvicted()
     const cause =
-      replica && !isEvicted
-        ? (replica.error ?? replica.connectionError)
+      vault && !isEvicted
+        ? (vault.error ?? vault.connectionError)
         : (closedBy ?? this.#findLocalError())
 
     const reason = cause?.message ?? 'the edge did not confirm them in time'
@@ -563,11 +575,11 @@ export class ApplicationDocument {
    * last closed counted as lost. We have just loaded them again, so they can still be sent.
    */
   #forgetRecoveredLosses(): void {
-    const { copy, hasUnsentEdits } = this.local
+    const { vault, hasUnsentEdits } = this.local
 
-    if (hasUnsentEdits && !copy.store?.isPersistent) {
+    if (hasUnsentEdits && !vault.store?.isPersistent) {
       for (const other of getApplicationDocuments(this.waypost)) {
-        if (other.local.copy.id === copy.id) {
+        if (other.local.vault.id === vault.id) {
           other.takeLoss()
         }
       }

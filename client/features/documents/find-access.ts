@@ -4,23 +4,14 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { type FeatureHost, getExtensions, getReplacement, loadCode } from '../../host/index.ts'
 import {
   type DocumentAccess,
-  type DocumentOrigin,
   deriveMemberAccess,
   derivePrivateAccess,
+  type FoundDocument,
   findRoomAccess,
   hasErased,
 } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { derivePasswordSeed, FOLDERS } from './storage/keys.ts'
-
-/** The document to which a target has led. */
-export interface FoundDocument {
-  readonly access: DocumentAccess
-  readonly origin: DocumentOrigin
-
-  /** True if this device has erased the document, which therefore needs no initial content. */
-  readonly wasDeleted?: boolean
-}
 
 /** Only a room without a password, or an inherited name, may need the edge. */
 export async function findAccess(

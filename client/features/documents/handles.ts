@@ -34,6 +34,7 @@ import {
   type DocumentSettings,
   type Engine,
   getApplicationDocuments,
+  loadEngine,
   preload,
 } from './application-document.ts'
 import { type DocumentTarget, formatUrl, parseId, parseTarget } from './document-url.ts'
@@ -79,7 +80,7 @@ export function createRoomDocument<Presence extends object>(
 
   local.isOnlyForFeeds = isForFeed && (!isLaterCall || local.isOnlyForFeeds)
   if (local.isDamaged) {
-    local.onChange()
+    local.vault.onChange()
   }
 
   const released = new AbortController()
@@ -112,7 +113,7 @@ export function createPrivateDocument(
   const settings = { ...checked, loadMemberList, ...(target.url && { initial: undefined }) }
   const id = target.url && toBase64url(target.url.id)
   const isSame = ({ engine, resource }: ApplicationDocument) =>
-    engine?.members && engine.replica.id === id && !resource.closed.aborted
+    engine?.members && engine.vault.id === id && !resource.closed.aborted
   const sharedTarget = [...getApplicationDocuments(waypost)].find(isSame)?.target ?? target
 
   const { source, lifetime } = addHandle(waypost, sharedTarget, target, settings)
@@ -131,7 +132,7 @@ export function createPrivateDocument(
 
   return exposeHandle(source, lifetime, options, {
     get url() {
-      return local.copy.id && formatUrl({ id: parseId(local.copy.id) })
+      return local.vault.id && formatUrl({ id: parseId(local.vault.id) })
     },
     get peers() {
       return lifetime.signal.aborted ? NO_PEERS : presence.peers
@@ -213,8 +214,8 @@ function addHandle(
   resource.instance = source
 
   if (isLaterCall && (settings.initial || target.url?.invitationSeed)) {
-    const applying = source.whenAdmitted.then(({ documents, replica }) =>
-      documents.applyLaterCall(replica, target, settings),
+    const applying = source.whenAdmitted.then(async ({ replica }) =>
+      (await loadEngine()).applyLaterCall(replica, target, settings),
     )
     applying.catch((error) => lifetime.close(error))
 
@@ -272,7 +273,7 @@ function createCommonApi(
     doc: local.doc,
 
     get id() {
-      return local.copy.id
+      return local.vault.id
     },
     get role() {
       return source.role
@@ -292,13 +293,13 @@ function createCommonApi(
       ),
 
     attach: (file, options) =>
-      runAbortable('attach', options, async ({ replica }, rest) =>
-        (await replica.loadFiles()).attach(file, rest),
+      runAbortable('attach', options, async ({ vault }, rest) =>
+        (await vault.loadFiles()).attach(file, rest),
       ),
 
     detach: (attachment, options) =>
-      runAbortable('detach', options, async ({ replica }, rest) =>
-        (await replica.loadFiles()).detach(attachment, rest),
+      runAbortable('detach', options, async ({ vault }, rest) =>
+        (await vault.loadFiles()).detach(attachment, rest),
       ),
 
     // Closing does not abort the remaining calls. A pending `sync()` should still succeed while
@@ -324,7 +325,7 @@ function createCommonApi(
 
     discardUnsent: async () => {
       // This needs the stored copy, and a replica if files are waiting, but not the edge.
-      if (local.copy.id === undefined || local.hasQueuedFiles) {
+      if (local.vault.id === undefined || local.vault.hasQueuedFiles) {
         lifetime.resource.client?.start()
         await within('discardUnsent', { closed: source.resource.closed }, () =>
           source.whenUnsentWorkIsLoaded(),
@@ -335,7 +336,7 @@ function createCommonApi(
         throw new WaypostError('closed', 'the document is closed')
       }
 
-      const files = local.hasQueuedFiles ? await source.replica?.loadFiles() : undefined
+      const files = local.vault.hasQueuedFiles ? await source.vault?.loadFiles() : undefined
       const discarding = local.discard(async () => files?.discard())
       await source.resource.closeOnPurpose(discarding, () => local.isDiscarded)
     },

@@ -11,10 +11,11 @@ import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'
 import type { ContentView, Place } from '../../../protocol/features/documents/sync-types.ts'
-import { BOOKKEEPING_MARK, openTabChannel } from '../../host/index.ts'
+import { BOOKKEEPING_MARK } from '../../host/index.ts'
 import type { Role } from './api.ts'
+import { LocalVault, reportUncaught, type VaultStore } from './local-vault.ts'
 import { FOLDERS } from './storage/keys.ts'
-import { type DocumentStore, type StoredContent, StoredCopy } from './storage/stored-copy.ts'
+import { type StoredContent, StoredCopy } from './storage/stored-copy.ts'
 import { Doc, DocBinding, encodeStateAsUpdate, hasContent, onNextEdit } from './yjs.ts'
 
 const TAB_ID_BYTES = 9
@@ -22,26 +23,12 @@ const TAB_ID_BYTES = 9
 /** Divergence belongs to the Y.Doc, because an application can open one a second time. */
 const diverged = new WeakSet<Doc>()
 
-/** What one tab tells all copies of a document on this device, including its own. */
-type TabNews = 'discarded' | 'files changed'
-
-export function openDocumentChannel(store: DocumentStore, id: string) {
-  const name = `waypost document ${store.network} ${store.identityId} ${id}`
-  return store.isPersistent ? openTabChannel(name) : undefined
-}
-
-/**
- * Reports an error that no caller can catch. Unlike a throw, this does not crash a Node process.
- * That matters because a malicious edit can make an observer throw.
- */
-export function reportUncaught(error: unknown): void {
-  // biome-ignore lint/suspicious/noConsole: Node has no reportError
-  ;(globalThis.reportError ?? console.error)(error)
-}
-
 export class LocalDocument implements ContentView {
   readonly doc: Doc
-  readonly copy = new StoredCopy(() => this.onChange())
+
+  /** Its `onChange` is also called whenever anything that `ContentView` shows may have changed. */
+  readonly vault = new LocalVault()
+  readonly copy = new StoredCopy(this.vault)
 
   /**
    * Undefined while it is not known. Edits are then kept, because we may turn out to be a writer.
@@ -51,9 +38,6 @@ export class LocalDocument implements ContentView {
   /** True if `load` has found the whole content on this device. */
   hadContent = false
 
-  /** True while attached files wait on this device for their upload. */
-  hasQueuedFiles = false
-
   /** True once the unsent edits have been given up, in any tab. */
   isDiscarded = false
 
@@ -62,31 +46,23 @@ export class LocalDocument implements ContentView {
 
   // The owner sets these: first the application's document, and then its replica.
 
-  /** Called whenever anything that `ContentView` shows may have changed. */
-  onChange = (): void => {}
-
   /** Passes an edit on to others. Returns the time if it has reached the other clients live. */
   shareEdit = (_update: Uint8Array): number | undefined => undefined
 
-  /** Until a replica reads the queue of files, we assume that there are some. */
-  onFilesChange = (): void => {
-    this.hasQueuedFiles = true
-  }
-
-  /** Called at the application's first edit after `close`, which is not saved. */
+  /** Called at the application's first edit after `detach`, which is not saved. */
   onLostEdit = (): void => {}
 
   readonly #binding: DocBinding
-  #channel: BroadcastChannel | undefined
   #isClosed = false
   #wasEditedAfterClosing = false
 
   /** Whatever the Y.Doc already has counts as an edit. */
   constructor(doc = new Doc()) {
     this.doc = doc
+    this.vault.onDiscard = () => void this.#giveUpEdits()
     this.#binding = new DocBinding(doc, {
       onEdit: (update, isCleanup) => this.#saveEdit(update, isCleanup),
-      onDamage: () => this.onChange(),
+      onDamage: () => this.vault.onChange(),
     })
 
     if (hasContent(doc)) {
@@ -98,7 +74,7 @@ export class LocalDocument implements ContentView {
    * Shows the stored content, and saves the edits so far. With `isBookkeeping`, `signOut()` does
    * not wait for this document's edits.
    */
-  load(store: DocumentStore, content: StoredContent, isBookkeeping = false): void {
+  load(store: VaultStore, content: StoredContent, isBookkeeping = false): void {
     if (this.hasDiverged) {
       throw problemError('discarded')
     }
@@ -107,18 +83,9 @@ export class LocalDocument implements ContentView {
     }
 
     const tabId = toBase64url(crypto.getRandomValues(new Uint8Array(TAB_ID_BYTES)))
-    const earlierEdits = this.copy.load(
-      store,
-      content,
-      isBookkeeping ? BOOKKEEPING_MARK + tabId : tabId,
-    )
+    this.vault.load(store, content)
+    const earlierEdits = this.copy.load(content, isBookkeeping ? BOOKKEEPING_MARK + tabId : tabId)
     this.hadContent = content.isComplete
-    this.hasQueuedFiles = content.hasQueuedFiles
-
-    this.#channel = openDocumentChannel(store, content.id)
-    this.#channel?.addEventListener('message', ({ data }: MessageEvent<TabNews>) =>
-      data === 'discarded' ? void this.#giveUpEdits() : this.onFilesChange(),
-    )
 
     for (const update of earlierEdits) {
       this.#saveEdit(update, false)
@@ -144,7 +111,7 @@ export class LocalDocument implements ContentView {
       this.copy.addPending(update, { sentLiveAtMs: this.shareEdit(update) })
     }
 
-    this.onChange()
+    this.vault.onChange()
   }
 
   /**
@@ -201,19 +168,19 @@ export class LocalDocument implements ContentView {
 
   #findPlace(hasPendingEdits: boolean): Place {
     const cannotBeSaved = this.isDamaged || this.hasDiverged || this.#wasEditedAfterClosing
-    if (cannotBeSaved || this.copy.isFrozen || this.copy.store?.isEvicted()) {
+    if (cannotBeSaved || this.vault.isFrozen || this.vault.store?.isEvicted()) {
       return 'memory'
     }
 
     if (!hasPendingEdits) {
-      return this.hasQueuedFiles ? 'device' : 'edge'
+      return this.vault.hasQueuedFiles ? 'device' : 'edge'
     }
 
     return this.#isOnDisk ? 'device' : 'memory'
   }
 
   get #isOnDisk(): boolean {
-    const { store, isStored } = this.copy
+    const { store, isStored } = this.vault
     return isStored && store?.isPersistent === true && !store.isEvicted()
   }
 
@@ -228,17 +195,17 @@ export class LocalDocument implements ContentView {
    */
   get hasEditsAtRisk(): boolean {
     const hasUnsavableEdits = this.hasDiverged || this.#binding.hasEditsSinceDamage
-    const hasLostFiles = this.hasQueuedFiles && this.copy.store?.isEvicted()
+    const hasLostFiles = this.vault.hasQueuedFiles && this.vault.store?.isEvicted()
     const isAtRisk = hasUnsavableEdits || hasLostFiles || (this.hasUnsentEdits && !this.#isOnDisk)
 
-    return isAtRisk && !this.copy.isFrozen
+    return isAtRisk && !this.vault.isFrozen
   }
 
   // ---- discarding and closing -------------------------------------------------------------------
 
   /** Drops the unsent edits in all tabs. `discardFiles` does the same for the queued files. */
   discard(discardFiles?: () => Promise<void>): Promise<void> {
-    const { store, id } = this.copy
+    const { store, id } = this.vault
 
     return this.#giveUpEdits(async () => {
       if (store !== undefined && id !== undefined) {
@@ -246,7 +213,7 @@ export class LocalDocument implements ContentView {
         const stored = await store.storage.listTogether(folders)
         await store.storage.commit(new Map(stored.map(([key]) => [key, undefined])))
         await discardFiles?.()
-        this.tellTabs('discarded')
+        this.vault.tellTabs('discarded')
       }
     })
   }
@@ -254,40 +221,29 @@ export class LocalDocument implements ContentView {
   /** The application is told only at the end, because it may reopen the document at once. */
   async #giveUpEdits(deleteStored?: () => Promise<void>): Promise<void> {
     diverged.add(this.doc)
-    const freezing = this.copy.freeze()
-    this.onChange()
+    const freezing = this.vault.freeze()
+    this.vault.onChange()
 
     try {
       await freezing
       await deleteStored?.()
     } finally {
       this.isDiscarded = true
-      this.onChange()
+      this.vault.onChange()
     }
   }
 
-  tellTabs(news: TabNews): void {
-    const { store, id } = this.copy
-    const channel = store && openDocumentChannel(store, id as string)
-
-    channel?.postMessage(news)
-    channel?.close()
-  }
-
-  /** Stops following the Y.Doc at once, and resolves after a last attempt to store everything. */
-  close(): Promise<void> {
+  /** Stops following the Y.Doc. No later edit is saved. */
+  detach(): void {
     if (!this.#isClosed) {
       this.#isClosed = true
       this.#binding.detach()
-      this.#channel?.close()
 
       onNextEdit(this.doc, () => {
         this.#wasEditedAfterClosing = true
-        this.onChange()
+        this.vault.onChange()
         this.onLostEdit()
       })
     }
-
-    return this.copy.close()
   }
 }

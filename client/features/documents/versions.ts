@@ -23,11 +23,11 @@ export async function downloadVersion(
   // We start again if the connection is lost, or if the log is compacted meanwhile.
   const download = async (limits: CallOptions) => {
     for (;;) {
-      await replica.until('versionAt', () => replica.status.isSynced, limits)
+      await replica.vault.until('versionAt', () => replica.vault.status.isSynced, limits)
 
       try {
-        const stored = await replica.runAlone(
-          async () => replica.connection && readVersion(replica.connection, dateMs),
+        const stored = await replica.vault.runAlone(
+          async () => replica.vault.connection && readVersion(replica.vault.connection, dateMs),
         )
         if (stored !== undefined) {
           return stored
@@ -41,7 +41,7 @@ export async function downloadVersion(
     }
   }
 
-  const { updates, savedAtMs } = await replica.runCall('versionAt', download, options)
+  const { updates, savedAtMs } = await replica.vault.runCall('versionAt', download, options)
   return { doc: replayIntoDoc(updates), savedAt: new Date(savedAtMs) }
 }
 
@@ -60,8 +60,8 @@ export async function restoreVersion(
     await replica.syncEdits(limits)
 
     // The only admin of a room's document is the application's server, so its writers may restore.
-    const neededRole = replica.members.room === undefined ? 'admin' : 'write'
-    if (replica.status.role !== neededRole) {
+    const neededRole = replica.vault.members.room === undefined ? 'admin' : 'write'
+    if (replica.vault.status.role !== neededRole) {
       throw new WaypostError('not-allowed', `restoring a version needs the role '${neededRole}'`, {
         hint: 'Check `document.role` first.',
       })
@@ -71,7 +71,7 @@ export async function restoreVersion(
     await replica.syncEdits(limits)
   }
 
-  await replica.runCall('restore', replaceContent, options)
+  await replica.vault.runCall('restore', replaceContent, options)
 }
 
 function buildRestoringEdit(current: Doc, earlier: Doc): Uint8Array {

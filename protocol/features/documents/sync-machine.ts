@@ -1,6 +1,6 @@
 // Decides everything about an open document's exchange with the edge: when to connect, which key to
 // present, how to read the log, what to append and when, whether to compact, and whether this
-// client may write at all. client/features/documents/replica.ts is its host. README.md defines the
+// client may write at all. client/features/documents/vault.ts is its host. README.md defines the
 // terms.
 //
 // Verifying, decrypting and requests take time, so the machine hands them to its host as *jobs*. A
@@ -210,7 +210,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         break
 
       case 'edited':
-        if (this.#options.isOpenedByApplication && this.#copy.store?.isPersistent) {
+        if (this.#options.isOpenedByApplication && this.#options.device.store?.isPersistent) {
           this.#schedule.recordKeystroke(this.#nowMs)
         }
         break
@@ -270,7 +270,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   #handleChange(): void {
     this.#schedule.setInMemory(this.#options.content.saved === 'memory', this.#nowMs)
 
-    if (this.#copy.isFrozen) {
+    if (this.#options.device.isFrozen) {
       this.#stop(problemError('discarded'))
     }
   }
@@ -1094,7 +1094,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     const writeAccess = this.#writeAccess
 
     const permanentProblem = this.#findPermanentProblem()
-    const storageProblem = this.#copy.failure && 'storage-failed'
+    const storageProblem = this.#options.device.failure && 'storage-failed'
     const logProblem = connectionProblem ?? this.#findEditProblem(writeAccess)
     const hasReaderEdited = content.hasDiverged && this.#members.role === 'read'
     const readerProblem = hasReaderEdited ? 'read-only' : undefined
@@ -1135,7 +1135,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
     // A reader who has edited the Y.Doc needs a new one in order to write.
     const isWriter = role !== undefined && role !== 'read'
-    if (isDiscarded || (hasDiverged && isWriter && !this.#copy.isFrozen)) {
+    if (isDiscarded || (hasDiverged && isWriter && !this.#options.device.isFrozen)) {
       return 'discarded'
     }
 
@@ -1174,7 +1174,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     const isRefused = refusal?.error.code === 'not-allowed' && refusal.isPermanent && !refusal.isBan
     const isRefusedByRoom = isRefused && this.#members.room !== undefined
 
-    return this.#phase === 'unsynced' && (isRefusedByRoom || this.#copy.hasLostRole)
+    return this.#phase === 'unsynced' && (isRefusedByRoom || this.#options.device.hasLostRole)
   }
 
   #toError(problem: DocumentProblem | undefined, before: WaypostError | undefined) {
@@ -1193,7 +1193,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return isSame ? before : new WaypostError('not-allowed', 'the edge refused this client')
     }
 
-    const cause = problem === 'storage-failed' ? this.#copy.failure : undefined
+    const cause = problem === 'storage-failed' ? this.#options.device.failure : undefined
     return before?.code === problem ? before : problemError(problem, cause)
   }
 }

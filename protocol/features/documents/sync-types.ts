@@ -11,9 +11,10 @@ import type { DocumentProblem, Refusal } from './problems.ts'
 
 // ---- what the machine reads ---------------------------------------------------------------------
 
-/** The machine never changes `members` or `content` itself, except to take over pending edits. */
+/** The machine never changes what it reads here, except to take over pending edits. */
 export interface SyncOptions {
   readonly members: MembersView
+  readonly device: DeviceView
   readonly content: ContentView
 
   /** The version of the application's data model. */
@@ -57,6 +58,20 @@ export interface MembersView {
   readonly isConfirmed: boolean
 }
 
+/** This device's storage for the document. */
+export interface DeviceView {
+  readonly store: { readonly isPersistent: boolean } | undefined
+
+  /** Why the last write has failed, if it has. */
+  readonly failure: Error | undefined
+
+  /** True if nothing is stored any more, because the copy is being erased or discarded. */
+  readonly isFrozen: boolean
+
+  /** True if we had a role when this device last knew, and have lost it. */
+  readonly hasLostRole: boolean
+}
+
 /** What the device keeps of one entry of the log. */
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. A checkpoint has none, because it begins the chain. */
@@ -71,24 +86,21 @@ export interface LogRow extends LogPosition {
 /** The safest place that some edits have reached. */
 export type Place = 'memory' | 'device' | 'edge'
 
+export interface PendingEdit extends WaitingEdit {
+  /** False for an edit that another client has sent us, and is responsible for. */
+  readonly isOwn: boolean
+
+  /** Where the device stores it. Undefined until the copy is loaded. */
+  readonly key: string | undefined
+}
+
 /** The Y.Doc, and this device's copy of it. */
 export interface ContentView {
   readonly copy: {
     readonly rows: readonly LogRow[]
     readonly position: LogPosition
     readonly checkpointSeq: number
-    readonly pending: ReadonlySet<WaitingEdit & { readonly isOwn: boolean }>
-
-    readonly store: { readonly isPersistent: boolean } | undefined
-
-    /** Why the last write to the device's storage has failed, if it has. */
-    readonly failure: Error | undefined
-
-    /** True if nothing is stored any more, because the copy is being erased or discarded. */
-    readonly isFrozen: boolean
-
-    /** True if we had a role when this device last knew, and have lost it. */
-    readonly hasLostRole: boolean
+    readonly pending: ReadonlySet<PendingEdit>
   }
 
   readonly saved: Place

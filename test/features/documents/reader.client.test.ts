@@ -11,7 +11,8 @@ import {
   openPrivateDocument,
   type SharedDocument,
 } from '../../../client/features/documents/index.ts'
-import { getOpenDocuments } from '../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../client/features/documents/open-vaults.ts'
+import { Replica } from '../../../client/features/documents/replica.ts'
 import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -122,11 +123,11 @@ it('the independent reader follows a writer who has replaced its key', async () 
     ...(await accessOf(next, ada.url)),
     former: [(await accessOf(old, ada.url)).self],
   }
-  const documents = getOpenDocuments(next)
-  const moved = await documents.load(access)
-  await documents.connect(moved)
+  const vaults = getOpenVaults(next)
+  const moved = await Replica.load(vaults, access)
+  await vaults.connect(moved.vault)
   body(moved).insert(3, ', new')
-  await expect.poll(() => moved.local.saved).toBe('edge')
+  await expect.poll(() => moved.content.saved).toBe('edge')
   expect(await runReader(await ada.members.invite('read'))).toMatchObject({
     acl: 7,
     body: 'old, new',

@@ -9,7 +9,8 @@ import { download } from '../../../client/features/attachments/index.ts'
 import { findRoomAccess } from '../../../client/features/documents/access.ts'
 import { listDocuments, openDocument } from '../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../client/features/documents/list/background-sync.ts'
-import { getOpenDocuments } from '../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../client/features/documents/open-vaults.ts'
+import { Replica } from '../../../client/features/documents/replica.ts'
 import { type Access, createBackend, createToken } from '../../../client/features/server/index.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
@@ -310,7 +311,7 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   }
 
   const back = await openUser(edge.url, ada)
-  await syncClosedDocuments(getOpenDocuments(back), {
+  await syncClosedDocuments(getOpenVaults(back), {
     isRefresh: true,
   })
   await shows(await openDocument((await visitor({})).room(room)).ready, 'offline, online')
@@ -473,14 +474,14 @@ it("rotates the key without applying a writer's content, which can take minutes"
   const mallory = await visitor({ userId })
   const key = await keyOf(mallory, room)
 
-  const documents = getOpenDocuments(mallory)
-  const replica = await documents.load(key)
-  await documents.connect(replica)
+  const vaults = getOpenVaults(mallory)
+  const replica = await Replica.load(vaults, key)
+  await vaults.connect(replica.vault)
 
   // The attacker's own client must not apply the update, which it also would for a checkpoint.
-  vi.spyOn(replica.machine, 'wantsCheckpoint', 'get').mockReturnValue(false)
+  vi.spyOn(replica.vault.machine, 'wantsCheckpoint', 'get').mockReturnValue(false)
   skipSlowUpdate(replica.doc, count)
-  replica.local.copy.addPending(slowUpdate(count))
+  replica.content.copy.addPending(slowUpdate(count))
   await replica.sync()
   await mallory.close()
 

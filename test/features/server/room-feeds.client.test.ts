@@ -98,8 +98,8 @@ it("keeps a room's feeds open when a writer breaks the Y.Doc that nobody uses", 
   const ada = await join(room, { userId: 'ada' })
   const mallory = await openClient(edge.url, withAccess({ userId: 'mallory' }))
   const document = await openDocument(mallory.room(room)).ready
-  const { replica } = getApplicationDocument(document, 'the test')
-  await replica!.connection!.appendEdit(harmfulUpdate(), 0)
+  const { vault } = getApplicationDocument(document, 'the test')
+  await vault!.connection!.appendEdit(harmfulUpdate(), 0)
 
   await ada.feed.post('Still here')
   const bob = await join(room, { userId: 'bob' })

@@ -6,7 +6,8 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { AclChanges } from '../../../client/features/documents/members/acl-changes.ts'
-import { getOpenDocuments } from '../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../client/features/documents/open-vaults.ts'
+import { Replica } from '../../../client/features/documents/replica.ts'
 import { replayIntoDoc } from '../../../client/features/documents/yjs.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
 import { IdlePool } from '../../../client/features/server/member/idle-pool.ts'
@@ -169,9 +170,9 @@ it('repeats a rotation that an edit has overtaken, and retains that edit', async
   const { suite } = getFeatureHost(server, 'documents')
   const self = await memberKeys(suite, await groupSeed(server, acl.epoch, 'write'))
   const id = fromBase64url(acl.epoch.id) as Uint8Array
-  const documents = getOpenDocuments(await openClient(edge.url, withAccess({})))
-  const writer = await documents.load({ id, self, room: { name: room } })
-  await documents.connect(writer)
+  const vaults = getOpenVaults(await openClient(edge.url, withAccess({})))
+  const writer = await Replica.load(vaults, { id, self, room: { name: room } })
+  await vaults.connect(writer.vault)
 
   // The writer appends after the rotation has been built.
   const { removeGroups } = AclChanges.prototype

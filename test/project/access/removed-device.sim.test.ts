@@ -194,9 +194,9 @@ async function signRemoval(url: string) {
   return thief.run(async (waypost) => {
     const host = sdk.getFeatureHost(waypost, 'documents')
     const access = await sdk.deriveMemberAccess(host, sdk.parseUrl(url) as never)
-    const replica = await sdk.getOpenDocuments(host.waypost).load(access)
+    const replica = await sdk.Replica.load(sdk.getOpenVaults(host.waypost), access)
     const changes = await replica.loadAclChanges()
-    const entry = await changes.remove(replica.members.acl.slots[1]?.id as Uint8Array)
+    const entry = await changes.remove(replica.vault.members.acl.slots[1]?.id as Uint8Array)
 
     return { access, entry: encodeLogEntry(entry as LogEntry) }
   })
@@ -210,14 +210,15 @@ it("does not let the thief use the owner's keys from an account of its own", asy
 
   const mallory = await team.device('mallory').open()
   const replica = await mallory.run(async (waypost) => {
-    const documents = team.sdk.getOpenDocuments(waypost)
-    const loaded = await documents.load(access)
-    loaded.connect()
+    const loaded = await team.sdk.Replica.load(team.sdk.getOpenVaults(waypost), access)
+    loaded.vault.connect()
 
     return loaded
   })
 
-  await team.until(() => replica.status.problem === 'refused' || replica.status.isSynced)
+  await team.until(
+    () => replica.vault.status.problem === 'refused' || replica.vault.status.isSynced,
+  )
   expect(replica.doc.getText().toString()).toBe('')
 
   // A member's client uploads an entry that it took from a peer while it was offline.
@@ -225,9 +226,9 @@ it("does not let the thief use the owner's keys from an account of its own", asy
   await bob.run(async (waypost) => {
     const host = team.sdk.getFeatureHost(waypost, 'documents')
     const own = await team.sdk.deriveMemberAccess(host, team.sdk.parseUrl(board.url) as never)
-    const relay = await team.sdk.getOpenDocuments(host.waypost).load(own)
-    await relay.members.add([entry])
-    relay.connect()
+    const relay = await team.sdk.Replica.load(team.sdk.getOpenVaults(host.waypost), own)
+    await relay.vault.members.add([entry])
+    relay.vault.connect()
   })
 
   await team.advance(SETTLE_MS)
@@ -243,14 +244,13 @@ it("does not let the thief keep a socket by renewing it with another account's t
   const token = () => team.token({ userId })
   const throwaway = await thief.device.open({ identity: undefined, token })
   const replica = await throwaway.run(async (waypost) => {
-    const documents = sdk.getOpenDocuments(waypost)
-    const loaded = await documents.load(access)
-    loaded.connect()
+    const loaded = await sdk.Replica.load(sdk.getOpenVaults(waypost), access)
+    loaded.vault.connect()
 
     return loaded
   })
 
-  await team.until(() => replica.status.isSynced)
+  await team.until(() => replica.vault.status.isSynced)
 
   userId = 'mallory'
   await removePhone()

@@ -110,7 +110,7 @@ it('shows on a stored document that the code for syncing is missing', async () =
   await first.close()
 
   const tab = await team.device('ada').open(GUEST)
-  removeScript(tab, 'open-documents')
+  removeScript(tab, 'open-replica')
   const token = () => team.token({ userId: 'ada' })
   const options = { edge: 'https://edge.test', token, identity: 'ada' }
 

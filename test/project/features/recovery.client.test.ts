@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openAgreement } from '../../../client/features/agreement/index.ts'
 import { syncClosedDocuments } from '../../../client/features/documents/list/background-sync.ts'
-import { getOpenDocuments } from '../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../client/features/documents/open-vaults.ts'
 import { createToken } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
@@ -95,7 +95,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
     for (const work of [
       () => meet(host, `waypost/test/${token.mock.calls.length}`).wait(),
       () => host.edge.fetch('v1/turn', { withPass: true, isBackground: true }),
-      () => syncClosedDocuments(getOpenDocuments(host.waypost), { isRefresh: true }),
+      () => syncClosedDocuments(getOpenVaults(host.waypost), { isRefresh: true }),
     ]) {
       const before = token.mock.calls.length
       await codeOf(work())

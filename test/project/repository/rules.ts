@@ -498,7 +498,6 @@ export const contract: Rule = (sources) => {
 /** The parts of these classes call their owner, and so may import its type. */
 const OWNERS_OF_PARTS = [
   'client/features/connections/paths/probes.ts',
-  'client/features/documents/replica.ts',
   'client/features/node/connector.ts',
   'client/features/users/users.ts',
 ]

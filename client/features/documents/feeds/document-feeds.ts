@@ -25,10 +25,10 @@ import {
 import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import { documentIdInKey, extendCore, oncePer, withLock } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import { reportUncaught } from '../local-document.ts'
-import type { OpenDocuments } from '../open-documents.ts'
-import type { Replica } from '../replica.ts'
+import { reportUncaught } from '../local-vault.ts'
+import type { OpenVaults } from '../open-vaults.ts'
 import { FOLDERS } from '../storage/keys.ts'
+import type { Vault } from '../vault.ts'
 import { type Draft, FeedRequests } from './requests.ts'
 
 const RETRY_MS = { first: 100, max: 10_000 } as const
@@ -54,15 +54,21 @@ interface Pending {
   caller?: PromiseWithResolvers<number> | undefined
 }
 
-export const getDocumentFeeds = oncePer((replica: Replica) => new DocumentFeeds(replica))
+const feedsByVault = new WeakMap<Vault, DocumentFeeds>()
+
+export function getDocumentFeeds(vault: Vault): DocumentFeeds {
+  const feeds = feedsByVault.get(vault) ?? new DocumentFeeds(vault)
+  feedsByVault.set(vault, feeds)
+
+  return feeds
+}
 
 /** From now on, has the client count pending posts, and send those of closed documents. */
-export const trackPosts = oncePer((documents: OpenDocuments) => {
-  const { storage, report } = documents.host
-  const listOpen = () =>
-    [...documents.replicas].filter((replica) => replica.onFeedFrame).map(getDocumentFeeds)
+export const trackPosts = oncePer((vaults: OpenVaults) => {
+  const { storage, report } = vaults.host
+  const listOpen = () => [...vaults.vaults].flatMap((vault) => feedsByVault.get(vault) ?? [])
 
-  extendCore(documents.host, {
+  extendCore(vaults.host, {
     countPosts: () =>
       listOpen().reduce((sum, each) => sum + each.intake.size + each.pending.size, 0),
   })
@@ -75,15 +81,15 @@ export const trackPosts = oncePer((documents: OpenDocuments) => {
     return stored.filter(([key]) => !isSent(key)).map(([key]) => documentIdInKey(key))
   }
 
-  documents.posts = { findStranded, send: (replica) => getDocumentFeeds(replica).flush() }
+  vaults.posts = { findStranded, send: (vault) => getDocumentFeeds(vault).flush() }
 
   return findStranded()
-    .then(({ length }) => length > 0 && documents.syncInBackground({ hasUnsentWork: true }))
+    .then(({ length }) => length > 0 && vaults.syncInBackground({ hasUnsentWork: true }))
     .catch(report.failure('sending posts'))
 })
 
 export class DocumentFeeds {
-  readonly replica: Replica
+  readonly vault: Vault
   readonly views = new Set<FeedView>()
   /** By their keys in the storage. */
   readonly pending = new Map<string, Pending>()
@@ -101,30 +107,30 @@ export class DocumentFeeds {
   #waitingLoad: Promise<void> | undefined
   #requests: FeedRequests | undefined
 
-  constructor(replica: Replica) {
-    this.replica = replica
-    this.#folder = `${FOLDERS.posts}${replica.id}/`
+  constructor(vault: Vault) {
+    this.vault = vault
+    this.#folder = `${FOLDERS.posts}${vault.id}/`
 
-    replica.signal.addEventListener('abort', () => this.pending.size > 0 && this.onStranded())
-    replica.onFeedFrame = ({ kind, payload }) => {
+    vault.signal.addEventListener('abort', () => this.pending.size > 0 && this.onStranded())
+    vault.events.add('frame', ({ kind, payload }) => {
       // The edge sends this when it admits us again after a denial, and when our rights change.
       if (kind === 'self' && this.#requests !== undefined) {
         this.#requests = undefined
-        replica.events.emit('status')
+        vault.events.emit('status')
       }
 
       const news = kind === 'feedNews' ? tryDecode(FEED_NEWS, payload) : undefined
       for (const view of this.#viewsOf(news?.feed)) {
         view.onNews(news as FeedNews)
       }
-    }
+    })
   }
 
   // ---- the connection ---------------------------------------------------------------------------
 
   /** Undefined while we are cut off. It is another object whenever news may have been missed. */
   get requests(): FeedRequests | undefined {
-    const { status, connection, members } = this.replica
+    const { status, connection, members } = this.vault
 
     if (!status.isSynced || !connection?.isOpen || members.keys === undefined) {
       this.#requests = undefined
@@ -141,7 +147,7 @@ export class DocumentFeeds {
   /** Repeats the work through outages and changes of the keys. */
   async keepTrying<Result>(signal: AbortSignal, work: (requests: FeedRequests) => Promise<Result>) {
     for (let attempt = 0; ; attempt++) {
-      await this.replica.until('the feed', () => this.requests, { timeoutMs: Infinity, signal })
+      await this.vault.until('the feed', () => this.requests, { timeoutMs: Infinity, signal })
 
       try {
         const { requests } = this
@@ -174,7 +180,7 @@ export class DocumentFeeds {
     this.#waitingLoad ??= this.#storageTurns.run(async () => {
       this.#waitingLoad = undefined
 
-      for (const [key, bytes] of await this.replica.host.storage.list(this.#folder)) {
+      for (const [key, bytes] of await this.vault.host.storage.list(this.#folder)) {
         if (!this.pending.has(key)) {
           this.#remember(key, decodeCbor(bytes)[0] as Draft)
         }
@@ -206,7 +212,7 @@ export class DocumentFeeds {
 
   /** Sends all stored posts, and keeps trying for as long as the document is open. */
   send(): void {
-    const { signal, host } = this.replica
+    const { signal, host } = this.vault
     const isOpen = () => !signal.aborted && !host.signal.aborted
 
     const run = async () => {
@@ -233,7 +239,7 @@ export class DocumentFeeds {
   }
 
   async #sendAll(): Promise<void> {
-    const { signal } = this.replica
+    const { signal } = this.vault
 
     // After an outage, another tab may have older posts than ours.
     await this.load()
@@ -265,16 +271,16 @@ export class DocumentFeeds {
   }
 
   async #send(requests: FeedRequests, pending: Pending): Promise<number> {
-    const { replica } = this
-    const { storage } = replica.host
+    const { vault } = this
+    const { storage } = vault.host
 
-    if (replica.local.copy.isFrozen) {
+    if (vault.local.isFrozen) {
       throw problemError('discarded')
     }
 
     // Whoever sees the post must be able to download its files.
     if (pending.draft.fileIds.length > 0) {
-      const cause = await (await replica.loadFiles()).uploadOnly(pending.draft.fileIds)
+      const cause = await (await vault.loadFiles()).uploadOnly(pending.draft.fileIds)
       if (cause !== undefined) {
         const isFinal = FINAL_FILE_ERRORS.includes(cause.code)
         throw isFinal ? new WaypostError('rejected', cause.message, { cause: cause.cause }) : cause
@@ -309,11 +315,11 @@ export class DocumentFeeds {
   }
 
   #save(key: string, draft: Draft | undefined): Promise<void> {
-    return this.replica.host.storage.commit(new Map([[key, draft && encodeCbor([draft], 'post')]]))
+    return this.vault.host.storage.commit(new Map([[key, draft && encodeCbor([draft], 'post')]]))
   }
 
   #remember(key: string, draft: Draft): Pending {
-    const { id, userId = '' } = this.replica.host.waypost
+    const { id, userId = '' } = this.vault.host.waypost
     const times = { postedAtMs: draft.createdAtMs, editedAtMs: 0 }
     const pending = { key, draft, post: { ...draft, ...times, author: { id, userId }, number: 0 } }
 
@@ -338,7 +344,7 @@ export class DocumentFeeds {
 
   /** Deletes the files of a post that will not be stored. A reader cannot, so its files stay. */
   detach(attachments: readonly Attachment[]): void {
-    const { loadFiles, host } = this.replica
+    const { loadFiles, host } = this.vault
 
     for (const attachment of attachments) {
       loadFiles()

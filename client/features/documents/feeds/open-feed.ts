@@ -40,7 +40,7 @@ import {
 } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import type { ApplicationDocument } from '../application-document.ts'
-import { reportUncaught } from '../local-document.ts'
+import { reportUncaught } from '../local-vault.ts'
 import { FOLDERS } from '../storage/keys.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
 import {
@@ -102,7 +102,7 @@ export class OpenFeed implements FeedView {
     this.#resource = resource
     this.#settings = settings
 
-    resource.timeoutError = () => source.resource.error ?? source.replica?.connectionError
+    resource.timeoutError = () => source.resource.error ?? source.vault?.connectionError
     this.#started = this.#start()
     this.#started.catch(this.#fail)
   }
@@ -120,11 +120,11 @@ export class OpenFeed implements FeedView {
   }
 
   async #start(): Promise<DocumentFeeds> {
-    const { documents, replica } = await this.#source.whenAdmitted
+    const { vaults, vault } = await this.#source.whenAdmitted
     const { closed } = this.#resource
-    const feeds = getDocumentFeeds(replica)
+    const feeds = getDocumentFeeds(vault)
 
-    const [stored] = await Promise.all([replica.host.storage.get(this.#pageKey), feeds.load()])
+    const [stored] = await Promise.all([vault.host.storage.get(this.#pageKey), feeds.load()])
     const page = stored && (tryDecodeCbor(stored)[0] as OpenedPage | undefined)
     if (page !== undefined) {
       const keptSinceMs = page.retentionMs > 0 ? wallClockMs() - page.retentionMs : 0
@@ -133,17 +133,17 @@ export class OpenFeed implements FeedView {
       this.#page = page
     }
 
-    void trackPosts(documents)
-    feeds.onStranded = () => documents.syncInBackground({ hasUnsentWork: true })
+    void trackPosts(vaults)
+    feeds.onStranded = () => vaults.syncInBackground({ hasUnsentWork: true })
 
     // A post can have files during an outage, when it would be too late to download their code.
     if (this.#settings.pageSize > 0) {
-      replica.loadFiles().catch(replica.host.report.failure('preparing for outages'))
+      vault.loadFiles().catch(vault.host.report.failure('preparing for outages'))
     }
 
     if (!closed.aborted) {
       feeds.views.add(this)
-      replica.events.add('status', () => this.showState(), { signal: closed })
+      vault.events.add('status', () => this.showState(), { signal: closed })
       this.#feeds = feeds
       await this.#addPending(feeds)
       this.#show()
@@ -300,14 +300,14 @@ export class OpenFeed implements FeedView {
 
   get #pageKey(): string {
     // A preview of one post must not replace the page of the whole conversation.
-    return `${FOLDERS.feeds}${this.#source.local.copy.id}/${this.#settings.pageSize} ${this.name}`
+    return `${FOLDERS.feeds}${this.#source.vault?.id}/${this.#settings.pageSize} ${this.name}`
   }
 
   #saveAndShow(): void {
     const { posts, count, hasOlder } = this.#window
-    const { copy } = this.#source.local
+    const local = this.#source.vault?.local
 
-    if (copy.store?.isPersistent) {
+    if (local?.store?.isPersistent) {
       // We keep what fails our schema, because a newer version of the application may read it.
       const newest = posts.filter(({ post }) => post.body).slice(0, this.#settings.pageSize)
       const page = {
@@ -316,7 +316,7 @@ export class OpenFeed implements FeedView {
         hasOlder: hasOlder || newest.length < posts.length,
         posts: newest.map(({ post }) => post),
       }
-      copy.save(this.#pageKey, encodeCbor([page], 'page'))
+      local.save(this.#pageKey, encodeCbor([page], 'page'))
     }
 
     this.#show()
@@ -366,7 +366,7 @@ export class OpenFeed implements FeedView {
 
     const isReady = this.#resource.isReady || (this.#page !== undefined && 'posts' in content)
     const outage =
-      isReady || !feeds?.replica.status.lossCount ? undefined : feeds.replica.connectionError
+      isReady || !feeds?.vault.status.lossCount ? undefined : feeds.vault.connectionError
 
     // A newer `version` stops only the document's edits. A newer protocol closes the handle.
     const documentError = document.error?.code === 'version-mismatch' ? undefined : document.error
@@ -400,8 +400,8 @@ export class OpenFeed implements FeedView {
     encodeBody('post', content) // Throws before any file is stored.
 
     return this.#call('post', options, async (feeds, signal) => {
-      const { replica } = feeds
-      if (replica.status.role === 'read') {
+      const { vault } = feeds
+      if (vault.status.role === 'read') {
         throw refusalError('read-only')
       }
 
@@ -411,7 +411,7 @@ export class OpenFeed implements FeedView {
         try {
           await this.#checkContent('post', content)
           for (const file of files) {
-            attachments.push(await (await replica.loadFiles()).add(file))
+            attachments.push(await (await vault.loadFiles()).add(file))
           }
 
           const body = encodeBody('post', content, attachments)

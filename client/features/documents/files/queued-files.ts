@@ -15,7 +15,13 @@ import { type ErrorCode, WaypostError } from '../../../../protocol/core/base/err
 import { orAborted, SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
 import { problemError } from '../../../../protocol/features/documents/problems.ts'
-import { getFeatureHost } from '../../../host/index.ts'
+import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
+import {
+  type CallOptions,
+  type FeatureHost,
+  getFeatureHost,
+  type Listeners,
+} from '../../../host/index.ts'
 import {
   type Attachment,
   type AttachmentCallOptions,
@@ -29,7 +35,8 @@ import {
   remove,
   UploadQueue,
 } from '../../attachments/index.ts'
-import type { Replica } from '../replica.ts'
+import type { LocalVault } from '../local-vault.ts'
+import type { Membership } from '../members/membership.ts'
 import { queueFolder } from '../storage/keys.ts'
 import { withTabLock } from '../storage/with-tab-lock.ts'
 
@@ -56,6 +63,18 @@ const INTERRUPTIONS: readonly ErrorCode[] = [
   'closed',
   'signed-out',
 ]
+
+/** What the files need from their vault. */
+interface FileOwner {
+  readonly id: string
+  readonly host: FeatureHost
+  readonly members: Membership
+  readonly local: LocalVault
+  readonly status: SyncStatus
+  readonly events: Pick<Listeners<{ status(): void }>, 'add' | 'emit'>
+  readonly signal: AbortSignal
+  sync(options: CallOptions): Promise<void>
+}
 
 interface Stall {
   readonly entryId: string
@@ -88,7 +107,7 @@ function uploadError(entry: QueuedFile, cause: WaypostError): WaypostError {
 }
 
 export class QueuedFiles {
-  readonly #replica: Replica
+  readonly #vault: FileOwner
   readonly #queue: UploadQueue
   /** Keeps an older reading of the queue from replacing a newer one. */
   readonly #readings = new SerialQueue()
@@ -109,15 +128,15 @@ export class QueuedFiles {
   #failedRunCount = 0
   #retryTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(replica: Replica) {
-    this.#replica = replica
-    this.#queue = new UploadQueue(replica.host.waypost, replica.id)
+  constructor(vault: FileOwner) {
+    this.#vault = vault
+    this.#queue = new UploadQueue(vault.host.waypost, vault.id)
 
-    const findConnectedRole = () => (replica.status.isSynced ? replica.status.role : undefined)
+    const findConnectedRole = () => (vault.status.isSynced ? vault.status.role : undefined)
     let connectedRole = findConnectedRole()
 
     // A reconnection or a new role may be what the files have been waiting for.
-    replica.events.add('status', () => {
+    vault.events.add('status', () => {
       const roleBefore = connectedRole
       connectedRole = findConnectedRole()
 
@@ -126,7 +145,7 @@ export class QueuedFiles {
       }
     })
 
-    replica.signal.addEventListener('abort', () => {
+    vault.signal.addEventListener('abort', () => {
       clearTimeout(this.#pauseTimer)
       clearTimeout(this.#retryTimer)
     })
@@ -156,12 +175,12 @@ export class QueuedFiles {
   }
 
   get #isWriter(): boolean {
-    const { role } = this.#replica.status
+    const { role } = this.#vault.status
     return role !== undefined && role !== 'read'
   }
 
   #reportChange(): void {
-    const { local, events } = this.#replica
+    const { local, events } = this.#vault
 
     local.hasQueuedFiles = this.#entryIds.length > 0
     local.onChange()
@@ -171,8 +190,8 @@ export class QueuedFiles {
   /** Finds out which files are waiting. */
   refresh(): Promise<void> {
     return this.#readings.run(async () => {
-      const folder = queueFolder(this.#replica.id)
-      const stored = await getFeatureHost(this.#replica.host.waypost, 'attachments').storage.list(
+      const folder = queueFolder(this.#vault.id)
+      const stored = await getFeatureHost(this.#vault.host.waypost, 'attachments').storage.list(
         folder,
       )
       const knownIds = this.#entryIds
@@ -206,7 +225,7 @@ export class QueuedFiles {
   // ---- the application's calls ------------------------------------------------------------------
 
   async attach(file: Blob | Attachment, options?: AttachmentTransferOptions): Promise<Attachment> {
-    const { waypost, self } = this.#replica.host
+    const { waypost, self } = this.#vault.host
     const owner = this.#owner
 
     if (!(file instanceof Blob)) {
@@ -221,13 +240,13 @@ export class QueuedFiles {
     }
 
     // A temporary identity stores nothing on disk, and a former member could never upload the file.
-    const canQueue = self.isPersistent && this.#replica.status.role !== undefined
+    const canQueue = self.isPersistent && this.#vault.status.role !== undefined
     const enqueue = (sealer: FileSealer, signal: AbortSignal) => this.#enqueue(sealer, signal)
     return attachFile(waypost, file, options, owner, canQueue ? enqueue : undefined)
   }
 
   async detach(attachment: Attachment, options?: AttachmentCallOptions): Promise<void> {
-    const { waypost } = this.#replica.host
+    const { waypost } = this.#vault.host
     const owner = this.#owner
 
     const entry = await this.#findEntry(attachment)
@@ -246,7 +265,7 @@ export class QueuedFiles {
     // This takes no lock, because an upload holds it while it waits for the end of the outage.
     const detachLater = () => this.#markDetached(entry)
 
-    const isOfflineWriter = !this.#replica.status.isSynced && this.#isWriter
+    const isOfflineWriter = !this.#vault.status.isSynced && this.#isWriter
     const asWriter = isOfflineWriter ? detachLater : detachNow
 
     await remove(waypost, attachment, options, { ...owner, asWriter })
@@ -282,7 +301,7 @@ export class QueuedFiles {
 
   /** Stores a post's file on this device, so that its reference is known before its upload. */
   add(file: Blob): Promise<Attachment> {
-    const { host, signal } = this.#replica
+    const { host, signal } = this.#vault
     return this.#enqueue(createSealer(host, file, this.#owner), signal)
   }
 
@@ -305,7 +324,7 @@ export class QueuedFiles {
     }
 
     this.#reportChange()
-    this.#replica.local.tellTabs('files changed')
+    this.#vault.local.tellTabs('files changed')
     this.#requestUpload()
     return entry.attachment
   }
@@ -313,7 +332,7 @@ export class QueuedFiles {
   async #markDetached(entry: QueuedFile): Promise<void> {
     await this.#queue.evictFromCache(entry)
     await this.#queue.markDetached(entry)
-    this.#replica.local.tellTabs('files changed')
+    this.#vault.local.tellTabs('files changed')
   }
 
   async #removeForGood(entry: QueuedFile): Promise<void> {
@@ -323,12 +342,12 @@ export class QueuedFiles {
 
   async #remove(entry: QueuedFile): Promise<void> {
     await this.#queue.remove(entry)
-    this.#replica.local.tellTabs('files changed')
+    this.#vault.local.tellTabs('files changed')
   }
 
   /** The attachment comes from the application, and has not been validated yet. */
   async #findEntry(attachment: Attachment | undefined): Promise<QueuedFile | undefined> {
-    if (attachment?.document !== this.#replica.id) {
+    if (attachment?.document !== this.#vault.id) {
       return undefined
     }
 
@@ -348,14 +367,14 @@ export class QueuedFiles {
 
   /** Tries again later if it fails. */
   async #uploadAll(): Promise<void> {
-    const { host, signal } = this.#replica
+    const { host, signal } = this.#vault
     clearTimeout(this.#retryTimer)
 
     try {
       signal.throwIfAborted()
       await this.refresh()
 
-      if (this.#replica.status.isSynced && this.#entryIds.length > 0) {
+      if (this.#vault.status.isSynced && this.#entryIds.length > 0) {
         await this.#uploadEach()
       }
       this.#failedRunCount = 0
@@ -379,9 +398,9 @@ export class QueuedFiles {
       this.#uploadCount += 1
 
       try {
-        await this.#withLock(entry, this.#replica.signal, (signal) => this.#upload(entry, signal))
+        await this.#withLock(entry, this.#vault.signal, (signal) => this.#upload(entry, signal))
       } catch (error) {
-        this.#replica.signal.throwIfAborted()
+        this.#vault.signal.throwIfAborted()
 
         if (!isRefusal(error)) {
           this.#recordInterruption(entry, error)
@@ -425,7 +444,7 @@ export class QueuedFiles {
     const owner = this.#owner
 
     if (entry.isDetached) {
-      return remove(this.#replica.host.waypost, entry.attachment, { signal }, owner)
+      return remove(this.#vault.host.waypost, entry.attachment, { signal }, owner)
     }
 
     await this.#queue.upload(entry, owner, signal, () => {
@@ -471,23 +490,23 @@ export class QueuedFiles {
     signal: AbortSignal,
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
-    return withTabLock(this.#replica.host, `${ACTIVITY} ${entry.attachment.id}`, signal, work)
+    return withTabLock(this.#vault.host, `${ACTIVITY} ${entry.attachment.id}`, signal, work)
   }
 
   /** What the attachments feature needs from this document. */
   get #owner(): OwningDocument {
-    const replica = this.#replica
+    const vault = this.#vault
 
     return {
-      id: replica.id,
-      room: replica.members.room?.name,
+      id: vault.id,
+      room: vault.members.room?.name,
       async asWriter(signal, send) {
-        if (replica.status.role === 'read') {
+        if (vault.status.role === 'read') {
           throw problemError('read-only')
         }
 
         try {
-          await send(replica.members.self.accessKey)
+          await send(vault.members.self.accessKey)
         } catch (error) {
           if (!(error instanceof WaypostError) || error.code !== 'not-allowed') {
             throw error
@@ -495,8 +514,8 @@ export class QueuedFiles {
 
           // The edge may not know a new document yet, or our key may just have been rotated.
           // Syncing fixes both, and otherwise rejects with the real cause, such as `removed`.
-          await replica.syncEdits({ signal })
-          await send(replica.members.self.accessKey)
+          await vault.sync({ signal })
+          await send(vault.members.self.accessKey)
         }
       },
     }

@@ -29,10 +29,11 @@ import {
   findRoomAccess,
 } from '../access.ts'
 import { parseId } from '../document-url.ts'
-import type { OpenDocuments } from '../open-documents.ts'
-import type { Replica } from '../replica.ts'
+import type { OpenVaults } from '../open-vaults.ts'
+import { Replica } from '../replica.ts'
 import { FOLDERS } from '../storage/keys.ts'
 import { withTabLock } from '../storage/with-tab-lock.ts'
+import type { Vault } from '../vault.ts'
 import { runSync, syncCatalogue } from './catalogue.ts'
 import type { CatalogueItem } from './notes.ts'
 
@@ -50,16 +51,16 @@ interface RoundOptions {
 type SyncResult = 'done' | 'failed' | 'storage-failed'
 
 export class BackgroundSync {
-  readonly #documents: OpenDocuments
+  readonly #vaults: OpenVaults
   readonly #schedule = new BackgroundSchedule()
   #timer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(documents: OpenDocuments) {
-    const { host } = documents
-    this.#documents = documents
+  constructor(vaults: OpenVaults) {
+    const { host } = vaults
+    this.#vaults = vaults
 
     // This device stores its changes to the catalogue as `notes`, which the next round applies.
-    documents.notes.onStored(() => this.dispatch({ kind: 'catalogueChanged' }))
+    vaults.notes.onStored(() => this.dispatch({ kind: 'catalogueChanged' }))
     getEdges(host).on('online', (isOnline, hadFailed) => {
       if (isOnline && hadFailed) {
         this.dispatch({ kind: 'online' })
@@ -73,7 +74,7 @@ export class BackgroundSync {
    * Passes an input to the schedule, starts the round that it asks for, and sets the next timer.
    */
   dispatch(input: BackgroundInput): void {
-    if (this.#documents.host.signal.aborted) {
+    if (this.#vaults.host.signal.aborted) {
       return
     }
 
@@ -96,9 +97,9 @@ export class BackgroundSync {
   /** Signing out runs a round outside the schedule. A lock makes it wait for a running one. */
   async runRound(round: RoundOptions): Promise<RoundOutcome> {
     try {
-      return await syncClosedDocuments(this.#documents, round)
+      return await syncClosedDocuments(this.#vaults, round)
     } catch (error) {
-      this.#documents.host.report.failure('syncing in the background')(error)
+      this.#vaults.host.report.failure('syncing in the background')(error)
       return hasErrorCode(error, 'not-allowed') ? 'refused' : 'failed'
     }
   }
@@ -108,19 +109,16 @@ export class BackgroundSync {
 
 /** Runs one round, in one tab at a time. Rejects if the edge refuses this client. */
 export function syncClosedDocuments(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   options: RoundOptions,
 ): Promise<RoundOutcome> {
   // A round may go on after it has lost the lock, which only avoids duplicate work.
-  const { host } = documents
-  return withTabLock(host, 'sync', host.signal, () => planAndSync(documents, options))
+  const { host } = vaults
+  return withTabLock(host, 'sync', host.signal, () => planAndSync(vaults, options))
 }
 
-async function planAndSync(
-  documents: OpenDocuments,
-  { isRefresh }: RoundOptions,
-): Promise<RoundOutcome> {
-  const { items, status, hasEdgeAnswered } = await syncCatalogue(documents, SYNC_TIMEOUT_MS)
+async function planAndSync(vaults: OpenVaults, { isRefresh }: RoundOptions): Promise<RoundOutcome> {
+  const { items, status, hasEdgeAnswered } = await syncCatalogue(vaults, SYNC_TIMEOUT_MS)
   if (status.error?.code === 'not-allowed') {
     throw status.error
   }
@@ -129,8 +127,8 @@ async function planAndSync(
     return 'failed'
   }
 
-  const strandedIds = await documents.findStrandedWork()
-  const candidates = await describeCandidates(documents, items, strandedIds)
+  const strandedIds = await vaults.findStrandedWork()
+  const candidates = await describeCandidates(vaults, items, strandedIds)
   const options = { dateMs: wallClockMs(), isRefresh, isDataSaverOn: isDataSaverOn() }
   const { ids, hasBacklog } = planRound(candidates, options)
 
@@ -139,16 +137,16 @@ async function planAndSync(
   let hasFailed = false
 
   for (const id of [...uploadIds, ...downloadIds]) {
-    documents.host.signal.throwIfAborted()
+    vaults.host.signal.throwIfAborted()
     const isDownload = !strandedIds.has(id)
 
     // The user has opened the document since we planned the round, so it syncs by itself.
-    if (isDownload && documents.isOpen(id)) {
+    if (isDownload && vaults.isOpen(id)) {
       continue
     }
 
     // If storage has failed, further downloads could not be stored either.
-    const result = await syncListedDocument(documents, id, items.get(id))
+    const result = await syncListedDocument(vaults, id, items.get(id))
     if (isDownload && result === 'storage-failed') {
       return 'failed'
     }
@@ -165,16 +163,16 @@ async function planAndSync(
 
 /** Collects what `planRound` needs to know about each document that it may choose. */
 async function describeCandidates(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   items: ReadonlyMap<string, CatalogueItem>,
   strandedIds: ReadonlySet<string>,
 ): Promise<ClosedDocument[]> {
-  const checkDates = await documents.listCheckDates()
+  const checkDates = await vaults.listCheckDates()
 
   // A document that somebody has shared is never downloaded before the user opens it.
   return [...items]
     .filter(([, item]) => !item.isUnopened)
-    .filter(([id]) => strandedIds.has(id) || !documents.isOpen(id))
+    .filter(([id]) => strandedIds.has(id) || !vaults.isOpen(id))
     .map(([id, { openedAtMs, days: daysOpened, isDeleted }]) => ({
       id,
       openedAtMs,
@@ -194,56 +192,56 @@ function isDataSaverOn(): boolean {
 
 /** Never rejects. `item` is the document's entry in the user's list. */
 async function syncListedDocument(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   id: string,
   item: Partial<CatalogueItem> = {},
 ): Promise<SyncResult> {
   try {
-    const access = await deriveAccess(documents, id, item)
+    const access = await deriveAccess(vaults, id, item)
     if (access === undefined) {
-      return await giveUp(documents, id)
+      return await giveUp(vaults, id)
     }
-    const replica = await documents.load(access, { schema: item.schema })
+    const { vault } = await Replica.load(vaults, access, { schema: item.schema })
     const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
-    const verdict = await runSync(documents, replica, limits, async () => {
-      if (replica.status.isSynced) {
-        await replica.runCall('sending posts', async () => documents.posts?.send(replica))
+    const verdict = await runSync(vaults, vault, limits, async () => {
+      if (vault.status.isSynced) {
+        await vault.runCall('sending posts', async () => vaults.posts?.send(vault))
       }
 
-      return judgeSync(replica)
+      return judgeSync(vault)
     })
 
-    if (replica.local.copy.failure !== undefined) {
+    if (vault.local.failure !== undefined) {
       return 'storage-failed'
     }
     if (verdict === 'deleted') {
       // Learning of the deletion has started the erasure of this device's copy.
-      await documents.erasing
+      await vaults.erasing
       return 'done'
     }
 
-    return verdict === 'give-up' ? await giveUp(documents, id) : verdict
+    return verdict === 'give-up' ? await giveUp(vaults, id) : verdict
   } catch (error) {
-    documents.host.report.failure('syncing in the background')(error)
+    vaults.host.report.failure('syncing in the background')(error)
     return 'failed'
   }
 }
 
 /** Resolves to undefined for a room's document to which the user can no longer get a key. */
 async function deriveAccess(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   documentId: string,
   { seed: passwordSeed, room }: DocumentOrigin,
 ): Promise<DocumentAccess | undefined> {
   const id = parseId(documentId)
 
   if (room === undefined) {
-    return deriveMemberAccess(documents.host, { id })
+    return deriveMemberAccess(vaults.host, { id })
   }
 
   try {
     // The room may have another document by now.
-    const access = await findRoomAccess(documents.host, { name: room }, passwordSeed)
+    const access = await findRoomAccess(vaults.host, { name: room }, passwordSeed)
     return equalBytes(access.id, id) ? access : undefined
   } catch (error) {
     const { code } = error as WaypostError
@@ -258,7 +256,7 @@ async function deriveAccess(
 function judgeSync({
   status,
   hasNothingToUpload,
-}: Replica): 'done' | 'failed' | 'deleted' | 'give-up' {
+}: Vault): 'done' | 'failed' | 'deleted' | 'give-up' {
   const { isSynced, syncProblem, refusal } = status
 
   // A file that the edge has refused stays in its queue, so the next regular round tries it again.
@@ -276,10 +274,7 @@ function judgeSync({
 }
 
 /** Records the check date of a document that cannot be synced, so that others get their turn. */
-async function giveUp(
-  { host: { storage, report } }: OpenDocuments,
-  id: string,
-): Promise<SyncResult> {
+async function giveUp({ host: { storage, report } }: OpenVaults, id: string): Promise<SyncResult> {
   try {
     await storage.commit(new Map([[FOLDERS.checked + id, encodeCbor([wallClockMs()], 'date')]]))
     return 'done'

@@ -31,9 +31,10 @@ import type { SyncStatus } from '../../../../protocol/features/documents/sync-ty
 import { getReplacement, loadCode, wallClockMs } from '../../../host/index.ts'
 import { deriveSealingKeyPair, requestDirectory } from '../../users/index.ts'
 import { type DocumentOrigin, derivePrivateAccess, hasCopy } from '../access.ts'
-import type { OpenDocuments } from '../open-documents.ts'
-import type { Replica } from '../replica.ts'
+import type { OpenVaults } from '../open-vaults.ts'
+import { Replica } from '../replica.ts'
 import { FOLDERS } from '../storage/keys.ts'
+import type { Vault } from '../vault.ts'
 import type { Doc, YMap } from '../yjs.ts'
 import type { CatalogueItem, CatalogueNote } from './notes.ts'
 
@@ -111,33 +112,33 @@ export function isOpenedByName({ name, sharedBy, isRemoved }: CatalogueItem): bo
 // ---- reading and syncing ------------------------------------------------------------------------
 
 /** Resolves to this device's copy of the catalogue, without contacting the edge. */
-export async function readStoredCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
-  const catalogue = await loadWithNotes(documents)
-  return catalogue.tidyAndList().finally(() => catalogue.replica.close())
+export async function readStoredCatalogue(vaults: OpenVaults): Promise<CatalogueContents> {
+  const catalogue = await loadWithNotes(vaults)
+  return catalogue.tidyAndList().finally(() => catalogue.replica.vault.close())
 }
 
 /** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
 export async function syncCatalogue(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   timeoutMs: number,
 ): Promise<CatalogueContents> {
   // A temporary identity has no other devices.
-  if (!documents.host.self.isPersistent) {
-    return readStoredCatalogue(documents)
+  if (!vaults.host.self.isPersistent) {
+    return readStoredCatalogue(vaults)
   }
 
-  const catalogue = await loadWithNotes(documents)
-  return runSync(documents, catalogue.replica, { timeoutMs }, () => catalogue.tidyAndList())
+  const catalogue = await loadWithNotes(vaults)
+  return runSync(vaults, catalogue.replica.vault, { timeoutMs }, () => catalogue.tidyAndList())
 }
 
-async function loadWithNotes(documents: OpenDocuments): Promise<Catalogue> {
-  const catalogue = await Catalogue.load(documents)
+async function loadWithNotes(vaults: OpenVaults): Promise<Catalogue> {
+  const catalogue = await Catalogue.load(vaults)
 
   try {
     await catalogue.mergeNotes()
     return catalogue
   } catch (error) {
-    await catalogue.replica.close()
+    await catalogue.replica.vault.close()
     throw error
   }
 }
@@ -157,7 +158,7 @@ export function listedName({ items }: CatalogueContents, id: string): string {
  * one, deletes all shares of the document that this identity has received.
  */
 export async function deleteShare(
-  { host, edge }: OpenDocuments,
+  { host, edge }: OpenVaults,
   document: string,
   recipient = host.self.id,
 ) {
@@ -170,38 +171,40 @@ export class Catalogue {
   /** Called when a share or a notice arrives, or a share is deleted. */
   onSharesChange = (): void => {}
 
-  readonly #documents: OpenDocuments
+  readonly #vaults: OpenVaults
   readonly #sharesByKey = new Map<string, Share>()
   readonly #noticesById = new Map<string, PostNotice>()
   /** The shares that we have asked the edge to delete, so that we ask only once. */
   readonly #requestedDeletions = new Set<string>()
 
-  static async load(documents: OpenDocuments): Promise<Catalogue> {
-    const access = await derivePrivateAccess(documents.host, 'catalogue')
-    const replica = await documents.load(access, {
-      shares: {
-        onConnecting: () => {
-          catalogue.#sharesByKey.clear()
-          catalogue.#noticesById.clear()
-        },
-        onFrame: ({ kind, payload }) =>
-          kind === 'share' ? catalogue.#receiveShare(payload) : catalogue.#receiveNotices(payload),
-      },
-    })
-
-    const catalogue: Catalogue = new Catalogue(documents, replica)
-    return catalogue
+  static async load(vaults: OpenVaults): Promise<Catalogue> {
+    const access = await derivePrivateAccess(vaults.host, 'catalogue')
+    return new Catalogue(vaults, await Replica.load(vaults, access))
   }
 
-  private constructor(documents: OpenDocuments, replica: Replica) {
-    this.#documents = documents
+  private constructor(vaults: OpenVaults, replica: Replica) {
+    this.#vaults = vaults
     this.replica = replica
+
+    // Each connection sends all shares and notices again.
+    replica.vault.events.add('connecting', () => {
+      this.#sharesByKey.clear()
+      this.#noticesById.clear()
+    })
+
+    replica.vault.events.add('frame', ({ kind, payload }) => {
+      if (kind === 'share') {
+        this.#receiveShare(payload)
+      } else if (kind === 'notices') {
+        this.#receiveNotices(payload)
+      }
+    })
   }
 
   /** Moves this device's notes into the catalogue. */
   async mergeNotes(): Promise<void> {
-    const { storage } = this.#documents.host
-    const { copy } = this.replica.local
+    const { storage } = this.#vaults.host
+    const { local } = this.replica.vault
     const items = getItems(this.replica.doc)
     const notes = await storage.list(FOLDERS.opened)
 
@@ -218,9 +221,9 @@ export class Catalogue {
     }
 
     // The notes may be deleted only once the catalogue that contains them is on disk.
-    await copy.commit()
+    await local.commit()
 
-    if (copy.isStored && notes.length > 0) {
+    if (local.isStored && notes.length > 0) {
       await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
     }
   }
@@ -228,12 +231,16 @@ export class Catalogue {
   /** Brings the catalogue in line with the shares, deletes the spent ones, and lists it. */
   async tidyAndList(): Promise<CatalogueContents> {
     const { replica } = this
-    const { doc, host } = replica
+    const { doc } = replica
+    const { host } = this.#vaults
 
     // If this identity has replaced another, it takes over that one's list.
-    if (replica.status.isSynced && (isInherited(doc) || getReplacement(host).former.length > 0)) {
+    if (
+      replica.vault.status.isSynced &&
+      (isInherited(doc) || getReplacement(host).former.length > 0)
+    ) {
       const { inherit } = await loadCode(() => import('./inheritance.ts'))
-      await inherit(this.#documents, replica)
+      await inherit(this.#vaults, replica)
     }
 
     const [shares, notices] = await Promise.all([this.#readShares(), this.#readNotices()])
@@ -243,7 +250,7 @@ export class Catalogue {
 
     // We delete a share only when the edge has the item and the details that replace it. Details
     // that we copy below are not at the edge yet, so their share waits for a later call.
-    if (replica.status.isSynced && replica.local.saved === 'edge') {
+    if (replica.vault.status.isSynced && replica.content.saved === 'edge') {
       this.#deleteSpentShares(listing)
     }
 
@@ -255,7 +262,7 @@ export class Catalogue {
       [...listing.items].map(([id, item]) => [id, { ...details.get(id), ...item }]),
     )
 
-    const { status } = replica
+    const { status } = replica.vault
     const hasEdgeAnswered = status.isSynced || status.problem !== undefined
     return { ...listing, items, notices, isInherited: isInherited(doc), status, hasEdgeAnswered }
   }
@@ -264,7 +271,7 @@ export class Catalogue {
   async #findErasedIds(items: ReadonlyMap<string, CatalogueItem>): Promise<Set<string>> {
     const erasedIds = new Set<string>()
     for (const [id, { isDeleted }] of items) {
-      if (isDeleted && !(await hasCopy(this.replica.host, id))) {
+      if (isDeleted && !(await hasCopy(this.#vaults.host, id))) {
         erasedIds.add(id)
       }
     }
@@ -298,8 +305,10 @@ export class Catalogue {
 
   /** Like the shares, these are the stored ones until the socket has delivered all of them. */
   async #readNotices(): Promise<Map<string, PostNotice>> {
-    const { storage } = this.replica.host
-    const received = this.replica.status.isSynced ? [...this.#noticesById.values()] : undefined
+    const { storage } = this.#vaults.host
+    const received = this.replica.vault.status.isSynced
+      ? [...this.#noticesById.values()]
+      : undefined
     const stored = (await storage.get(NOTICES_KEY)) ?? encode(NOTICES, [])
 
     const bytes = received ? encode(NOTICES, received) : stored
@@ -316,8 +325,8 @@ export class Catalogue {
    * list.
    */
   async #readShares(): Promise<ReceivedShare[]> {
-    const { isSynced } = this.replica.status
-    const { storage, suite } = this.replica.host
+    const { isSynced } = this.replica.vault.status
+    const { storage, suite } = this.#vaults.host
     const encryptedShares = [...this.#sharesByKey.values()].sort((a, b) => a.atMs - b.atMs)
     const bytes = await storage.get(SHARES_KEY)
     const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
@@ -326,7 +335,7 @@ export class Catalogue {
       return stored
     }
 
-    const keys = lazy(() => deriveSealingKeyPair(this.replica.host))
+    const keys = lazy(() => deriveSealingKeyPair(this.#vaults.host))
     const shares: ReceivedShare[] = []
 
     for (const { document, sender, atMs, sealed } of encryptedShares) {
@@ -370,7 +379,7 @@ export class Catalogue {
 
   /** If a deletion fails, the next sync of the catalogue tries again. */
   #deleteSpentShares(listing: DocumentListing): void {
-    const { report } = this.#documents.host
+    const { report } = this.#vaults.host
 
     for (const { document: id, atMs } of listing.spentShares) {
       const shareId = `${id}${atMs}`
@@ -379,7 +388,7 @@ export class Catalogue {
       }
 
       this.#requestedDeletions.add(shareId)
-      deleteShare(this.#documents, id).catch(report.failure('deleting a share'))
+      deleteShare(this.#vaults, id).catch(report.failure('deleting a share'))
     }
   }
 }
@@ -469,44 +478,43 @@ interface SyncLimits {
 }
 
 /**
- * Keeps a replica connected until it is fully synced, cannot sync, or the time is up. It then calls
- * `inspect`, and closes the replica.
+ * Keeps a vault connected until it is fully synced, cannot sync, or the time is up. It then calls
+ * `inspect`, and closes the vault.
  */
 export async function runSync<Result>(
-  documents: OpenDocuments,
-  replica: Replica,
+  vaults: OpenVaults,
+  vault: Vault,
   limits: SyncLimits,
   inspect: () => Promise<Result>,
 ): Promise<Result> {
   try {
-    await documents.connect(replica, { timeoutMs: limits.timeoutMs })
-    await waitUntilDone(replica, limits)
+    await vaults.connect(vault, { timeoutMs: limits.timeoutMs })
+    await waitUntilDone(vault, limits)
   } catch (error) {
     // The next background sync tries again.
-    documents.host.report.failure('syncing in the background')(error)
+    vaults.host.report.failure('syncing in the background')(error)
   }
 
-  return inspect().finally(() => replica.close())
+  return inspect().finally(() => vault.close())
 }
 
 /** Rejects after the timeout, unless `waitsForDownload` or the upload of a file renews it. */
 async function waitUntilDone(
-  replica: Replica,
+  vault: Vault,
   { timeoutMs, waitsForDownload }: SyncLimits,
 ): Promise<void> {
-  const getProgress = () => replica.connection?.progress ?? 0
-  const isDone = () =>
-    replica.status.syncError || (replica.status.isSynced && replica.hasNothingToUpload)
+  const getProgress = () => vault.connection?.progress ?? 0
+  const isDone = () => vault.status.syncError || (vault.status.isSynced && vault.hasNothingToUpload)
 
   for (;;) {
     const progressBefore = getProgress()
 
     try {
-      return await replica.until('sync', isDone, { timeoutMs })
+      return await vault.until('sync', isDone, { timeoutMs })
     } catch (error) {
       const isTimeout = hasErrorCode(error, 'timeout')
-      const isDownloading = !replica.status.isSynced && getProgress() > progressBefore
-      const isProgressing = (waitsForDownload && isDownloading) || replica.files?.isUploading
+      const isDownloading = !vault.status.isSynced && getProgress() > progressBefore
+      const isProgressing = (waitsForDownload && isDownloading) || vault.files?.isUploading
       if (!isTimeout || !isProgressing) {
         throw error
       }

@@ -22,10 +22,11 @@ import type { DocumentAccess } from '../access.ts'
 import type { ListedDocument, ListListener, ListOptions } from '../api.ts'
 import { formatUrl, parseId, parseTarget, parseUrl } from '../document-url.ts'
 import { findAccess } from '../find-access.ts'
-import { reportUncaught } from '../local-document.ts'
+import { reportUncaught } from '../local-vault.ts'
 import type { Membership } from '../members/membership.ts'
 import { Sharing } from '../members/sharing.ts'
-import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
+import { getOpenVaults, type OpenVaults } from '../open-vaults.ts'
+import { Replica } from '../replica.ts'
 import {
   Catalogue,
   type CatalogueContents,
@@ -47,13 +48,13 @@ export async function listDocuments(
   options: ListOptions,
 ): Promise<ListedDocument[]> {
   checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
-  const documents = getOpenDocuments(waypost)
-  getEdges(documents.host).forgetRefusal()
-  documents.syncInBackground()
+  const vaults = getOpenVaults(waypost)
+  getEdges(vaults.host).forgetRefusal()
+  vaults.syncInBackground()
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
-  return within('listDocuments', { ...options, closed: documents.host.signal }, async () => {
-    const contents = await syncCatalogue(documents, edgeWaitMs)
+  return within('listDocuments', { ...options, closed: vaults.host.signal }, async () => {
+    const contents = await syncCatalogue(vaults, edgeWaitMs)
     return options.deleted ? toDeletedList(contents) : toList(contents)
   })
 }
@@ -64,24 +65,24 @@ export async function watchDocuments(
   listener: ListListener,
   stopped: AbortSignal,
 ): Promise<void> {
-  const documents = getOpenDocuments(waypost)
-  getEdges(documents.host).forgetRefusal()
-  documents.syncInBackground()
+  const vaults = getOpenVaults(waypost)
+  getEdges(vaults.host).forgetRefusal()
+  vaults.syncInBackground()
 
-  const signal = AbortSignal.any([documents.host.signal, stopped])
-  const catalogue = await Catalogue.load(documents)
+  const signal = AbortSignal.any([vaults.host.signal, stopped])
+  const catalogue = await Catalogue.load(vaults)
   const { replica } = catalogue
   const queueUpdate = createListReporter(catalogue, signal, listener)
   let stopWatchingNotes: (() => void) | undefined
 
   try {
-    await documents.connect(replica, { signal })
+    await vaults.connect(replica.vault, { signal })
 
     // The list depends on the shares, on the catalogue itself, and on the notes.
     catalogue.onSharesChange = queueUpdate
     replica.doc.on('update', queueUpdate)
-    replica.events.add('status', queueUpdate)
-    stopWatchingNotes = documents.notes.onStored(queueUpdate)
+    replica.vault.events.add('status', queueUpdate)
+    stopWatchingNotes = vaults.notes.onStored(queueUpdate)
     queueUpdate()
 
     if (!signal.aborted) {
@@ -89,7 +90,7 @@ export async function watchDocuments(
     }
   } finally {
     stopWatchingNotes?.()
-    await replica.close()
+    await replica.vault.close()
   }
 }
 
@@ -106,7 +107,7 @@ function createListReporter(catalogue: Catalogue, stopped: AbortSignal, listener
       return
     }
 
-    let { error } = catalogue.replica
+    let { error } = catalogue.replica.vault
     try {
       // Opening a document only stores a note on the device, which must get into the catalogue.
       await catalogue.mergeNotes()
@@ -206,9 +207,9 @@ export async function dismissDocument(
     throw new TypeError('dismissDocument: expected the `url` of a listed document')
   }
 
-  const documents = getOpenDocuments(waypost)
-  await within('dismissDocument', { ...options, closed: documents.host.signal }, async () => {
-    const { items } = await readStoredCatalogue(documents)
+  const vaults = getOpenVaults(waypost)
+  await within('dismissDocument', { ...options, closed: vaults.host.signal }, async () => {
+    const { items } = await readStoredCatalogue(vaults)
     const item = items.get(toBase64url(id))
     if (item !== undefined && !item.isUnlisted) {
       throw new WaypostError('not-found', 'this document is not a pending share', {
@@ -216,7 +217,7 @@ export async function dismissDocument(
       })
     }
 
-    await deleteShare(documents, toBase64url(id))
+    await deleteShare(vaults, toBase64url(id))
   })
 }
 
@@ -229,54 +230,48 @@ export async function undeleteDocument(
   checkOptions('undeleteDocument', options, ['timeoutMs', 'signal'])
 
   const target = parseTarget('undeleteDocument', nameOrUrl)
-  const documents = getOpenDocuments(waypost)
-  getEdges(documents.host).forgetRefusal()
+  const vaults = getOpenVaults(waypost)
+  getEdges(vaults.host).forgetRefusal()
 
-  await within(
-    'undeleteDocument',
-    { ...options, closed: documents.host.signal },
-    async (signal) => {
-      const { access, origin } = await findAccess(documents.host, target)
-      const members = await undeleteAtEdge(documents, access, { ...options, signal })
+  await within('undeleteDocument', { ...options, closed: vaults.host.signal }, async (signal) => {
+    const { access, origin } = await findAccess(vaults.host, target)
+    const members = await undeleteAtEdge(vaults, access, { ...options, signal })
 
-      // Put the document back into this user's own list.
-      const listEntry = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
-      documents.notes.add(access, origin.name ? { ...listEntry, name: origin.name } : listEntry)
+    // Put the document back into this user's own list.
+    const listEntry = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
+    vaults.notes.add(access, origin.name ? { ...listEntry, name: origin.name } : listEntry)
 
-      const wasEverDeleted = members.acl.deletionCount > 0
-      if (wasEverDeleted && members.role === 'admin') {
-        await notifyMembers(documents, members, origin.name)
-      }
-    },
-  )
+    const wasEverDeleted = members.acl.deletionCount > 0
+    if (wasEverDeleted && members.role === 'admin') {
+      await notifyMembers(vaults, members, origin.name)
+    }
+  })
 }
 
 /** We drop `creation`, which would let the replica create a new, empty document instead. */
 async function undeleteAtEdge(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   { creation: _, ...keys }: DocumentAccess,
   limits: CallOptions = {},
 ): Promise<Membership> {
-  const replica = await documents.load({ ...keys, wantsUndelete: true })
+  const { vault } = await Replica.load(vaults, { ...keys, wantsUndelete: true })
 
   try {
-    await documents.connect(replica, limits)
+    await vaults.connect(vault, limits)
 
-    // A replica is synced only once the edge no longer counts the document as deleted.
-    const hasAnswer = () => replica.status.isSynced || replica.status.syncError
-    await replica.until('undeleteDocument', hasAnswer, limits)
+    // A vault is synced only once the edge no longer counts the document as deleted.
+    const hasAnswer = () => vault.status.isSynced || vault.status.syncError
+    await vault.until('undeleteDocument', hasAnswer, limits)
 
-    if (!replica.status.isSynced) {
-      throw replica.status.syncError
+    if (!vault.status.isSynced) {
+      throw vault.status.syncError
     }
 
-    return replica.members
+    return vault.members
   } catch (error) {
-    throw (error as WaypostError).code === 'deleted'
-      ? refusedUndeletionError(replica.members)
-      : error
+    throw (error as WaypostError).code === 'deleted' ? refusedUndeletionError(vault.members) : error
   } finally {
-    await replica.close()
+    await vault.close()
   }
 }
 
@@ -297,21 +292,21 @@ function refusedUndeletionError({ role }: Membership): WaypostError {
  * that fails for some, we notify the rest and then reject, so that the call gets repeated.
  */
 async function notifyMembers(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   { id, acl }: Membership,
   name: string | undefined,
 ): Promise<void> {
   // Shares go from one user to another, so a client without a login cannot send any.
-  if (documents.host.waypost.userId === undefined) {
+  if (vaults.host.waypost.userId === undefined) {
     return
   }
 
-  const sharing = new Sharing(documents, id, name)
+  const sharing = new Sharing(vaults, id, name)
   const failures: unknown[] = []
 
   for (const member of acl.members) {
     await notifyMember(sharing, peerIdText(member.id)).catch((error) => {
-      documents.host.report.failure('sharing an undeleted document')(error)
+      vaults.host.report.failure('sharing an undeleted document')(error)
       failures.push(error)
     })
   }

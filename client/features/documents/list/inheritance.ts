@@ -14,8 +14,8 @@ import { type FeatureHost, getReplacement, type Identity } from '../../../host/i
 import { getUsers } from '../../users/index.ts'
 import { type DocumentAccess, deriveMemberAccess, deriveMemberKeys } from '../access.ts'
 import { parseId } from '../document-url.ts'
-import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
-import type { Replica } from '../replica.ts'
+import { getOpenVaults, type OpenVaults } from '../open-vaults.ts'
+import { Replica } from '../replica.ts'
 import { FOLDERS, MARK } from '../storage/keys.ts'
 import type { Doc } from '../yjs.ts'
 import {
@@ -43,8 +43,8 @@ const NAMES_WAIT_MS = 10_000
  * Makes the predecessors' documents available on this device. Call this only while the catalogue is
  * synced, so that it cannot overwrite what other devices have recorded.
  */
-export async function inherit(documents: OpenDocuments, catalogue: Replica): Promise<void> {
-  const { host } = documents
+export async function inherit(vaults: OpenVaults, catalogue: Replica): Promise<void> {
+  const { host } = vaults
 
   // The catalogue may already contain a copy that another of the user's devices has made. This mark
   // makes `openPrivateDocument()` look names up, even if we have never had a predecessor's keys.
@@ -60,30 +60,27 @@ export async function inherit(documents: OpenDocuments, catalogue: Replica): Pro
   }
 
   for (const predecessor of predecessors) {
-    copyCatalogue(await loadPredecessorCatalogue(documents, predecessor), catalogue.doc)
+    copyCatalogue(await loadPredecessorCatalogue(vaults, predecessor), catalogue.doc)
   }
 
   markInherited(catalogue.doc)
-  await catalogue.local.copy.commit()
+  await catalogue.vault.local.commit()
 
   // If the result could not be stored, the next call copies again.
-  if (catalogue.local.copy.isStored) {
+  if (catalogue.vault.local.isStored) {
     await host.storage.commit(new Map([[markKey, MARK]]))
   }
 }
 
 /** Reads what this device has stored of a predecessor's catalogue. */
-async function loadPredecessorCatalogue(
-  documents: OpenDocuments,
-  predecessor: Identity,
-): Promise<Doc> {
-  const { host } = documents
+async function loadPredecessorCatalogue(vaults: OpenVaults, predecessor: Identity): Promise<Doc> {
+  const { host } = vaults
   const id = await documentId(host.suite.hash, predecessor.bytes, CATALOGUE_SALT)
   const access = { id, self: await deriveMemberKeys(host, id, predecessor) }
 
   // Loading fills the Y.Doc, which keeps its content when the replica closes.
-  const replica = await documents.load(access)
-  await replica.close()
+  const replica = await Replica.load(vaults, access)
+  await replica.vault.close()
 
   return replica.doc
 }
@@ -129,7 +126,7 @@ export async function findInheritedAccess(
   name: string,
   derived: DocumentAccess,
 ): Promise<DocumentAccess> {
-  const { namesById } = await readInheritedCatalogue(getOpenDocuments(host.waypost))
+  const { namesById } = await readInheritedCatalogue(getOpenVaults(host.waypost))
 
   // If several inherited documents have this name, every device chooses the same one.
   const [inheritedId] = [...namesById.keys()]
@@ -146,14 +143,14 @@ export async function findInheritedAccess(
  * Until this device has synced the inherited names once, we fail rather than guess. Otherwise a
  * name could open an empty document in place of the real one.
  */
-async function readInheritedCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
-  const { host } = documents
+async function readInheritedCatalogue(vaults: OpenVaults): Promise<CatalogueContents> {
+  const { host } = vaults
   const markKey = HAS_SYNCED_NAMES + host.self.id
   if ((await host.storage.get(markKey)) !== undefined) {
-    return readStoredCatalogue(documents)
+    return readStoredCatalogue(vaults)
   }
 
-  const catalogue = await syncCatalogue(documents, NAMES_WAIT_MS)
+  const catalogue = await syncCatalogue(vaults, NAMES_WAIT_MS)
   const { status, isInherited } = catalogue
 
   // A replacement that has moved documents leaves a `note` in the edge's record of the user.

@@ -11,8 +11,9 @@ import { type OpenIdentity, type Waypost, wallClockMs, within } from '../../../h
 import type { PreparedMove } from '../../users/index.ts'
 import { deriveMemberKeys } from '../access.ts'
 import { formatUrl, parseId } from '../document-url.ts'
-import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
-import type { Replica } from '../replica.ts'
+import { getOpenVaults, type OpenVaults } from '../open-vaults.ts'
+import { Replica } from '../replica.ts'
+import type { Vault } from '../vault.ts'
 import { type CatalogueContents, notSyncedError, syncCatalogue } from './catalogue.ts'
 
 const CATALOGUE_TIMEOUT_MS = 30_000
@@ -48,8 +49,8 @@ export async function moveDocuments(
   waypost: Waypost,
   newIdentity: OpenIdentity,
 ): Promise<PreparedMove> {
-  const documents = getOpenDocuments(waypost)
-  const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
+  const vaults = getOpenVaults(waypost)
+  const catalogue = await syncCatalogue(vaults, CATALOGUE_TIMEOUT_MS)
 
   // We need an answer from the edge, but a refusal will do. If the old key was stolen, the thief
   // may have locked us out of the catalogue, and we then go on with this device's copy.
@@ -58,9 +59,9 @@ export async function moveDocuments(
   }
 
   const stack = stackDocumentsToMove(catalogue)
-  const { lost, unrotated } = await moveInParallel(documents, stack, newIdentity)
-  giveUpOldDeletions(documents, catalogue)
-  keepPendingShares(documents, catalogue, lost)
+  const { lost, unrotated } = await moveInParallel(vaults, stack, newIdentity)
+  giveUpOldDeletions(vaults, catalogue)
+  keepPendingShares(vaults, catalogue, lost)
 
   const toUrls = (ids: Set<string>) => [...ids].map((id) => formatUrl({ id: parseId(id) }))
   return { lost: toUrls(lost), unrotated: toUrls(unrotated), finish: inheritCatalogue }
@@ -68,11 +69,11 @@ export async function moveDocuments(
 
 /** The caller runs this last, with a client of the new identity. */
 async function inheritCatalogue(newClient: Waypost): Promise<void> {
-  const documents = getOpenDocuments(newClient)
+  const vaults = getOpenVaults(newClient)
 
   // The first sync ends by copying the old catalogue (inheritance.ts), and the second uploads that.
-  await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
-  const { status, isInherited } = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
+  await syncCatalogue(vaults, CATALOGUE_TIMEOUT_MS)
+  const { status, isInherited } = await syncCatalogue(vaults, CATALOGUE_TIMEOUT_MS)
 
   if (!isInherited || status.saved !== 'edge') {
     throw notSyncedError(status.error)
@@ -103,7 +104,7 @@ function stackDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
 }
 
 async function moveInParallel(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   stack: DocumentToMove[],
   newIdentity: OpenIdentity,
 ) {
@@ -112,7 +113,7 @@ async function moveInParallel(
 
   const work = async () => {
     for (let target = stack.pop(); target !== undefined; target = stack.pop()) {
-      const outcome = await moveDocument(documents, target, newIdentity)
+      const outcome = await moveDocument(vaults, target, newIdentity)
       if (outcome === 'lost') {
         lost.add(target.id)
       } else if (outcome === 'unrotated') {
@@ -139,20 +140,20 @@ async function moveInParallel(
  * removed, so that it does not inherit their names.
  */
 function giveUpOldDeletions(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   { erasedIds, recentlyDeleted, pendingShares }: CatalogueContents,
 ): void {
   for (const id of erasedIds) {
     const wasQueuedToMove = recentlyDeleted.has(id) || pendingShares.has(id)
     if (!wasQueuedToMove) {
-      documents.notes.add({ id: parseId(id) }, { isRemoved: true, isDeleted: true })
+      vaults.notes.add({ id: parseId(id) }, { isRemoved: true, isDeleted: true })
     }
   }
 }
 
 /** Shares are addressed to the old identity, so we turn them into items of the catalogue. */
 function keepPendingShares(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   { erasedIds, pendingShares }: CatalogueContents,
   lost: ReadonlySet<string>,
 ): void {
@@ -165,7 +166,7 @@ function keepPendingShares(
 
     // If we knew the document as deleted, the share shows that it has been undeleted.
     const wasUndeleted = erasedIds.has(id)
-    documents.notes.add({ id: parseId(id) }, wasUndeleted ? { ...item, isDeleted: false } : item)
+    vaults.notes.add({ id: parseId(id) }, wasUndeleted ? { ...item, isDeleted: false } : item)
   }
 }
 
@@ -176,22 +177,22 @@ function keepPendingShares(
  * only connect it and watch. Rejects after a failure that may pass, such as an outage.
  */
 async function moveDocument(
-  documents: OpenDocuments,
+  vaults: OpenVaults,
   target: DocumentToMove,
   newIdentity: OpenIdentity,
 ): Promise<MoveOutcome> {
-  const { host } = documents
+  const { host } = vaults
   const id = parseId(target.id)
   const former = await Promise.all(
     (newIdentity.former ?? []).map((identity) => deriveMemberKeys(host, id, identity)),
   )
   const self = await deriveMemberKeys(host, id, newIdentity.identity)
-  const replica = await documents.load({ id, self, former }, { schema: target.schema })
+  const { vault } = await Replica.load(vaults, { id, self, former }, { schema: target.schema })
 
   try {
     const outcome = new Promise<MoveOutcome>((resolve, reject) => {
-      replica.events.add('status', () => {
-        const verdict = judgeMove(replica, target)
+      vault.events.add('status', () => {
+        const verdict = judgeMove(vault, target)
         if (verdict instanceof Error) {
           reject(verdict)
         } else if (verdict !== undefined) {
@@ -201,7 +202,7 @@ async function moveDocument(
     })
 
     // Unlike `connect()`, this leaves the queued files and the stored role alone.
-    replica.dispatch({ kind: 'connect' })
+    vault.dispatch({ kind: 'connect' })
 
     const limits = { closed: host.signal, timeoutMs: MOVE_TIMEOUT_MS }
     return await within(`moving the document ${formatUrl({ id })}`, limits, () => outcome)
@@ -214,20 +215,17 @@ async function moveDocument(
 
     throw error
   } finally {
-    recordFate(documents, replica)
-    await replica.close()
+    recordFate(vaults, vault)
+    await vault.close()
   }
 }
 
 /** Returns undefined while the move is in progress. */
-function judgeMove(
-  replica: Replica,
-  { isUnopened }: DocumentToMove,
-): MoveOutcome | Error | undefined {
-  const { acl, slot } = replica.members
-  const { syncProblem, refusal, rotationResult } = replica.status
+function judgeMove(vault: Vault, { isUnopened }: DocumentToMove): MoveOutcome | Error | undefined {
+  const { acl, slot } = vault.members
+  const { syncProblem, refusal, rotationResult } = vault.status
 
-  if (hasMoved(replica)) {
+  if (hasMoved(vault)) {
     // A deleted document needs no rotation now, because it gets new keys if it is ever undeleted.
     if (!acl.needsNewKeys || acl.isDeleted) {
       return 'moved'
@@ -252,19 +250,19 @@ function judgeMove(
 }
 
 /** True if the new identity is a member, and none of the former ones still is. */
-function hasMoved({ members: { slot, former, acl } }: Replica): boolean {
+function hasMoved({ members: { slot, former, acl } }: Vault): boolean {
   return slot !== undefined && !former.some((keys) => acl.find(keys.id))
 }
 
 /** Notes a deletion or a removal in the user's list, which the new identity will inherit. */
-function recordFate({ notes }: OpenDocuments, replica: Replica): void {
-  const { id } = replica.access
+function recordFate({ notes }: OpenVaults, vault: Vault): void {
+  const { id } = vault.access
 
-  if (replica.members.acl.isDeleted) {
+  if (vault.members.acl.isDeleted) {
     // A deleted document moves too, so that the new identity can still undelete it.
-    const isMember = hasMoved(replica)
+    const isMember = hasMoved(vault)
     notes.add({ id }, { isRemoved: !isMember, isDeleted: true, deletedAtMs: wallClockMs() })
-  } else if (replica.status.syncProblem === 'removed') {
+  } else if (vault.status.syncProblem === 'removed') {
     notes.addRemoval({ id })
   }
 }

@@ -21,8 +21,9 @@ import {
 } from '../../../host/index.ts'
 import type { DocumentMember, DocumentMembers, PrivateDocumentEvents, Role } from '../api.ts'
 import { formatUrl, parseUrl } from '../document-url.ts'
-import type { OpenDocuments } from '../open-documents.ts'
+import type { OpenVaults } from '../open-vaults.ts'
 import type { Replica } from '../replica.ts'
+import type { Vault } from '../vault.ts'
 import type { AclChanges } from './acl-changes.ts'
 
 const INVITATION_SEED_BYTES = 32
@@ -42,8 +43,9 @@ const isUser = (who: MemberArgument): who is { readonly userId: string } =>
 const isPeer = (who: MemberArgument): who is PeerId => typeof who === 'string' && isPeerId(who)
 
 export class MemberList implements DocumentMembers {
-  readonly #documents: OpenDocuments
-  readonly #replica: Replica
+  readonly #vaults: OpenVaults
+  readonly #vault: Vault
+  readonly #loadAclChanges: () => Promise<AclChanges>
   readonly #name: string | undefined
   readonly #resource: Resource<PrivateDocumentEvents>
   #knownStatus: SyncStatus
@@ -59,24 +61,25 @@ export class MemberList implements DocumentMembers {
 
   /** `name` is undefined if the document was opened by its URL. */
   constructor(
-    documents: OpenDocuments,
-    replica: Replica,
+    vaults: OpenVaults,
+    { vault, loadAclChanges }: Replica,
     name: string | undefined,
     resource: Resource<PrivateDocumentEvents>,
   ) {
-    this.#documents = documents
-    this.#replica = replica
+    this.#vaults = vaults
+    this.#vault = vault
+    this.#loadAclChanges = loadAclChanges
     this.#name = name
     this.#resource = resource
 
-    this.#knownStatus = replica.status
+    this.#knownStatus = vault.status
     this.#identifyMembers()
   }
 
-  /** Call this whenever the replica's status has changed, and before that can close the handles. */
+  /** Call this whenever the vault's status has changed, and before that can close the handles. */
   followStatus(): void {
     const before = this.#knownStatus
-    const { status } = this.#replica
+    const { status } = this.#vault
     const hasNewAcl = status.aclVersion !== before.aclVersion
     this.#knownStatus = status
 
@@ -93,7 +96,7 @@ export class MemberList implements DocumentMembers {
   }
 
   list(): DocumentMember[] {
-    const { host, members, status } = this.#replica
+    const { host, members, status } = this.#vault
 
     // A removed member cannot read the entry that removed it, so its list is out of date.
     if (hasLostAccess(status)) {
@@ -112,23 +115,22 @@ export class MemberList implements DocumentMembers {
     build: (changes: AclChanges) => Promise<LogEntry | undefined>,
     limits?: CallOptions,
   ): Promise<void> {
-    const replica = this.#replica
-    return replica.changeAcl(what, async () => build(await replica.loadAclChanges()), limits)
+    return this.#vault.changeAcl(what, async () => build(await this.#loadAclChanges()), limits)
   }
 
   // ---- adding -----------------------------------------------------------------------------------
 
   add(who: MemberArgument, role: Role, options?: CallOptions): Promise<void> {
-    const replica = this.#replica
+    const vault = this.#vault
 
     // The default timeout begins with a call's turn, because a department can take minutes.
     const waitAndAdd = ({ signal }: { signal: AbortSignal }) => {
       const add = (limits: CallOptions) => this.#add(who, role, limits)
       const shortestLane = this.#addLanes.reduce((a, b) => (b.size < a.size ? b : a))
-      return shortestLane.run(() => replica.runCall('add', add, { ...options, signal }))
+      return shortestLane.run(() => vault.runCall('add', add, { ...options, signal }))
     }
 
-    return replica.runCall('add', waitAndAdd, {
+    return vault.runCall('add', waitAndAdd, {
       ...options,
       timeoutMs: options?.timeoutMs ?? TIMER_MAX_MS,
     })
@@ -173,7 +175,7 @@ export class MemberList implements DocumentMembers {
     )
 
     // If the member has since moved to another key, this identity is not in the ACL.
-    if (this.#replica.members.acl.find(share.identity.id) !== undefined) {
+    if (this.#vault.members.acl.find(share.identity.id) !== undefined) {
       await share.send()
     }
   }
@@ -182,7 +184,7 @@ export class MemberList implements DocumentMembers {
   async #changeRole(peerId: PeerId, role: Role, limits: CallOptions): Promise<void> {
     const id = parsePeerId(peerId)
 
-    const [slot] = this.#replica.members.acl.findWithSuccessors(id)
+    const [slot] = this.#vault.members.acl.findWithSuccessors(id)
     if (slot === undefined) {
       const problem = 'add: this peer is neither a member nor a logged-in user'
       throw new WaypostError('not-found', problem, {
@@ -198,31 +200,31 @@ export class MemberList implements DocumentMembers {
   async invite(role: Role, options?: CallOptions): Promise<string> {
     checkChoice('invite: role', role, ROLES)
 
-    const { suite } = this.#replica.host
+    const { suite } = this.#vault.host
     const seed = suite.random(INVITATION_SEED_BYTES)
     const guest = await memberKeys(suite, seed)
     const name = this.#name ?? (await this.#findListedName())
 
     await this.#change('invite', (changes) => changes.invite(guest, role), options)
-    return formatUrl({ id: this.#replica.access.id, invitationSeed: seed, name })
+    return formatUrl({ id: this.#vault.access.id, invitationSeed: seed, name })
   }
 
   async #findListedName(): Promise<string> {
     const { listedName, readStoredCatalogue } = await loadCode(() => import('../list/catalogue.ts'))
-    return listedName(await readStoredCatalogue(this.#documents), this.#replica.id)
+    return listedName(await readStoredCatalogue(this.#vaults), this.#vault.id)
   }
 
   // ---- removing ---------------------------------------------------------------------------------
 
   remove(who: MemberArgument, options?: CallOptions): Promise<void> {
-    return this.#replica.runCall('remove', (limits) => this.#remove(who, limits), options)
+    return this.#vault.runCall('remove', (limits) => this.#remove(who, limits), options)
   }
 
   async #remove(who: MemberArgument, limits: CallOptions): Promise<void> {
     const ids = await this.#findIdsToRemove(who)
 
     // Removing oneself is leaving, which needs no admin.
-    if (ids.some((id) => peerIdText(id) === this.#replica.host.self.id)) {
+    if (ids.some((id) => peerIdText(id) === this.#vault.host.self.id)) {
       const leaving = this.#change('remove', (changes) => changes.leave(), limits)
       return this.#resource.closeOnPurpose(leaving)
     }
@@ -231,7 +233,7 @@ export class MemberList implements DocumentMembers {
     // each `build` looks for the next slot afresh.
     const slotsToRemove = new Set<AclSlot>()
     const build = async (changes: AclChanges) => {
-      const [slot] = ids.flatMap((id) => this.#replica.members.acl.findWithSuccessors(id))
+      const [slot] = ids.flatMap((id) => this.#vault.members.acl.findWithSuccessors(id))
       if (slot === undefined) {
         this.#checkRemoved([...slotsToRemove])
         return undefined
@@ -264,7 +266,7 @@ export class MemberList implements DocumentMembers {
       throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
     }
 
-    const guest = await memberKeys(this.#replica.host.suite, seed)
+    const guest = await memberKeys(this.#vault.host.suite, seed)
     return [guest.id]
   }
 
@@ -274,8 +276,7 @@ export class MemberList implements DocumentMembers {
    */
   #checkRemoved(slots: readonly AclSlot[]): void {
     const isUsedInvitation = (slot: AclSlot) =>
-      slot.invitation !== undefined &&
-      this.#replica.members.acl.endingEntryOf(slot)?.kind === 'join'
+      slot.invitation !== undefined && this.#vault.members.acl.endingEntryOf(slot)?.kind === 'join'
 
     if (slots.length === 0 || slots.some(isUsedInvitation)) {
       const problem = 'remove: there is no such member or unused invitation'
@@ -284,8 +285,8 @@ export class MemberList implements DocumentMembers {
   }
 
   async deleteDocument(options?: CallOptions): Promise<void> {
-    const replica = this.#replica
-    replica.isDeleting = true
+    const vault = this.#vault
+    vault.isDeleting = true
 
     try {
       await this.#change('delete', (changes) => changes.delete(), options)
@@ -296,26 +297,22 @@ export class MemberList implements DocumentMembers {
         throw error
       }
     } finally {
-      replica.isDeleting = false
+      vault.isDeleting = false
     }
 
-    await withDeadline(
-      this.#withdrawShares(replica.members.acl.members),
-      WITHDRAW_WAIT_MS,
-      () => {},
-    )
-    await this.#documents.erasing
+    await withDeadline(this.#withdrawShares(vault.members.acl.members), WITHDRAW_WAIT_MS, () => {})
+    await this.#vaults.erasing
   }
 
   // ---- the user directory -----------------------------------------------------------------------
 
   readonly #loadSharing = lazy(async () => {
     const { Sharing } = await loadCode(() => import('./sharing.ts'))
-    return new Sharing(this.#documents, this.#replica.id, this.#name)
+    return new Sharing(this.#vaults, this.#vault.id, this.#name)
   })
 
   get #hasLogins(): boolean {
-    const { edge, waypost } = this.#replica.host
+    const { edge, waypost } = this.#vault.host
     return edge.checksAccess || waypost.userId !== undefined
   }
 
@@ -328,7 +325,7 @@ export class MemberList implements DocumentMembers {
       if (isAddedByAdmin && this.#hasLogins) {
         await this.#loadSharing()
           .then((sharing) => sharing.withdrawShare(peerIdText(id)))
-          .catch(this.#replica.host.report.failure('withdrawing a share'))
+          .catch(this.#vault.host.report.failure('withdrawing a share'))
       }
     }
   }
@@ -340,12 +337,12 @@ export class MemberList implements DocumentMembers {
   #identifyMembers(): void {
     this.#lookups
       .run(() => this.#lookUpMembers())
-      .catch(this.#replica.host.report.failure('looking up members'))
+      .catch(this.#vault.host.report.failure('looking up members'))
   }
 
   async #lookUpMembers(): Promise<void> {
     for (const { id, userId: listedUserId } of this.list()) {
-      if (this.#replica.isClosing || !this.#hasLogins) {
+      if (this.#vault.isClosing || !this.#hasLogins) {
         return
       }
 
@@ -369,6 +366,6 @@ export class MemberList implements DocumentMembers {
   }
 }
 
-function hasLostAccess({ problem }: Replica['status']): boolean {
+function hasLostAccess({ problem }: SyncStatus): boolean {
   return problem === 'removed' || problem === 'deleted'
 }

@@ -20,7 +20,7 @@ import {
   type Users,
 } from '../../users/index.ts'
 import { deleteShare, listedName, syncCatalogue } from '../list/catalogue.ts'
-import type { OpenDocuments } from '../open-documents.ts'
+import type { OpenVaults } from '../open-vaults.ts'
 
 /** How long we wait for the catalogue to sync, before we use this device's copy of it. */
 const NAME_WAIT_MS = 3_000
@@ -28,14 +28,14 @@ const NAME_WAIT_MS = 3_000
 /** Looks up users, and tells them about one document. */
 export class Sharing {
   readonly users: Users
-  readonly #documents: OpenDocuments
+  readonly #vaults: OpenVaults
   readonly #id: string
   readonly #name: string | undefined
 
   /** `name` is undefined if the document was opened by its URL. */
-  constructor(documents: OpenDocuments, id: string, name: string | undefined) {
-    this.users = getUsers(documents.host.waypost)
-    this.#documents = documents
+  constructor(vaults: OpenVaults, id: string, name: string | undefined) {
+    this.users = getUsers(vaults.host.waypost)
+    this.#vaults = vaults
     this.#id = id
     this.#name = name
   }
@@ -62,16 +62,16 @@ export class Sharing {
 
   /** Fetches the user's published keys. Call `send` once the user is a member. */
   async prepareShare(user: UserRecord) {
-    const documents = this.#documents
-    const keys = await fetchKeys(documents.host, documents.edge, user)
+    const vaults = this.#vaults
+    const keys = await fetchKeys(vaults.host, vaults.edge, user)
 
     // If the catalogue has no name for the document either, it is shared with an empty one.
-    const name = this.#name ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), this.#id)
+    const name = this.#name ?? listedName(await syncCatalogue(vaults, NAME_WAIT_MS), this.#id)
 
     return {
       identity: { ...keys, id: parsePeerId(user.id) },
       send: async () => {
-        if (user.id !== documents.host.self.id) {
+        if (user.id !== vaults.host.self.id) {
           await this.#putShare(name, keys)
         }
       },
@@ -79,7 +79,7 @@ export class Sharing {
   }
 
   async #putShare(name: string, to: UserKeys): Promise<void> {
-    const { host, edge } = this.#documents
+    const { host, edge } = this.#vaults
     const document = this.#id
 
     const plaintext = utf8(name.slice(0, SHARE_NAME_LENGTH_MAX))
@@ -96,6 +96,6 @@ export class Sharing {
   }
 
   withdrawShare(peerId: PeerId): Promise<void> {
-    return deleteShare(this.#documents, this.#id, peerId)
+    return deleteShare(this.#vaults, this.#id, peerId)
   }
 }

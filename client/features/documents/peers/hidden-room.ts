@@ -16,7 +16,7 @@ import {
   setAlarm,
 } from '../../../host/index.ts'
 import { openHolder } from '../../connections/index.ts'
-import type { Replica } from '../replica.ts'
+import type { Vault } from '../vault.ts'
 
 /** A joining peer connects to this many members, which forward its updates to the others. */
 const LINKS_MAX = 3
@@ -26,11 +26,11 @@ const LINKS_MAX = 3
  * present. Resolves to a function that leaves the room.
  */
 export async function joinHiddenRoom(
-  replica: Replica,
+  vault: Vault,
   name: string,
   setPresent: (endpoint: Endpoint, isPresent: boolean) => void,
 ): Promise<() => void> {
-  const { host } = replica
+  const { host } = vault
 
   // Everybody in the room, the document's members among them, and those who have left but still
   // count.
@@ -66,13 +66,13 @@ export async function joinHiddenRoom(
     leastUseful: ([oldest]) => oldest,
   })
 
-  const meeting = meet(host, `${DOCUMENT_SCOPE}${replica.id}/${name}`, {
+  const meeting = meet(host, `${DOCUMENT_SCOPE}${vault.id}/${name}`, {
     joinTimeoutMs: Number.POSITIVE_INFINITY,
 
     // The meeting ignores requests for a link from those for whom this resolves to false.
     accept: async (peer): Promise<boolean> => {
       // Pages that are still being read may change the ACL, and the peer may leave meanwhile.
-      await replica.idle()
+      await vault.idle()
       if (!meeting.has(peer)) {
         return false
       }
@@ -84,7 +84,7 @@ export async function joinHiddenRoom(
       departed.delete(connectionId)
       setPresent(peer, true)
 
-      const isMember = replica.members.acl.find(parsePeerId(id)) !== undefined
+      const isMember = vault.members.acl.find(parsePeerId(id)) !== undefined
       if (isMember) {
         members.set(connectionId, { id, connectionId })
       }

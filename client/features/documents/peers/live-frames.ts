@@ -30,21 +30,47 @@ import {
   oncePerMicrotask,
   setAlarm,
 } from '../../../host/index.ts'
-import { reportUncaught } from '../local-document.ts'
-import type { Replica } from '../replica.ts'
+import type { LocalDocument } from '../local-document.ts'
+import { reportUncaught } from '../local-vault.ts'
 import { mergeOldest } from '../storage/stored-copy.ts'
+import type { Vault } from '../vault.ts'
 import { isWellFormed, mergeInHalves } from '../yjs.ts'
-import type { PeerSync, SyncPeer, UpdateSource } from './peer-sync.ts'
 import type { DocumentPresence } from './presence.ts'
 
 /** How long a newcomer waits for the others. One may be frozen, or have no presence to send. */
 const ANSWER_WAIT_MS = 1_500
 
+const LIVE_FRAMES = ['self', 'joined', 'left', 'muted', 'edit', 'presence']
+
+type DirectSource = { readonly kind: 'peer' | 'tab' }
+
+/** Where an update has come from. `edge` includes live edits that have taken a direct link. */
+export type UpdateSource = 'local' | 'edge' | DirectSource
+
+/** The tabs and linked peers, which we reach without the edge. peer-sync.ts describes the calls. */
+export interface DirectPeers {
+  readonly isActive: boolean
+  findEveryoneDirect(): object | undefined
+  trySendToEveryone(frame: {
+    kind: 'edit' | 'presence'
+    epoch: number
+    sealed: Uint8Array
+  }): boolean
+  forwardUpdate(update: Uint8Array, source: UpdateSource): Promise<void>
+  forwardPresence(seal: (keys: EpochKeys) => Promise<Uint8Array>): Promise<void>
+  greetLinkedPeers(): void
+  joinHiddenRoomIfShared(): void
+  followAcl(): void
+  close(): void
+}
+
 export class LiveFrames {
+  readonly vault: Vault
+  readonly local: LocalDocument
   readonly presence: DocumentPresence
 
   /** Set once the application has the document open, and we have its keys. */
-  peers: PeerSync | undefined
+  peers: DirectPeers | undefined
 
   /** The number of other clients that are connected to this document at the edge. */
   otherClientCount = 0
@@ -69,7 +95,6 @@ export class LiveFrames {
     this.#sendPresence(encodeCbor([this.presence.ownPresence], 'presence')),
   )
 
-  readonly #replica: Replica
   readonly #unsentEdits: Uint8Array[] = []
   readonly #sendEditsSoon = throttle(LIVE_PERIOD_MS.edit, () =>
     this.#sendEdits(this.#unsentEdits.splice(0)),
@@ -90,15 +115,20 @@ export class LiveFrames {
   readonly #answered = new Set<number>()
   #answerDeadline: Alarm | undefined
 
-  /** What `reviewPath` and `handleAclChange` have last seen. */
+  /** What `reviewPath` and `#handleAclChange` have last seen. */
   #wasDirect = false
   #epoch: number
 
-  constructor(replica: Replica, presence: DocumentPresence) {
-    const { host } = replica
-    this.#replica = replica
+  constructor(vault: Vault, local: LocalDocument, presence: DocumentPresence) {
+    const { host } = vault
+    this.vault = vault
+    this.local = local
     this.presence = presence
-    this.#epoch = replica.members.acl.epoch
+    this.#epoch = vault.members.acl.epoch
+
+    vault.events.add('frame', (frame) => this.receive(frame))
+    vault.events.add('edgeLost', () => this.#handleEdgeLoss())
+    vault.events.add('aclChanged', () => this.#handleAclChange())
 
     presence.events.add('presence', this.announce)
     presence.isHidden = ({ id, userId }) => {
@@ -128,7 +158,7 @@ export class LiveFrames {
   }
 
   #drop(reason = 'malformed'): void {
-    this.#replica.host.report.dropped(reason)
+    this.vault.host.report.dropped(reason)
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -140,7 +170,7 @@ export class LiveFrames {
       this.#sendEditsSoon()
     }
 
-    if (this.#replica.status.writeAccess === 'allowed') {
+    if (this.vault.status.writeAccess === 'allowed') {
       this.#forward(update, 'local')
     }
 
@@ -160,14 +190,14 @@ export class LiveFrames {
   }
 
   #sendEdits(updates: Uint8Array[]): void {
-    const replica = this.#replica
+    const { vault } = this
 
     this.#sendLive('edit', async (keys) => {
       // A large edit reaches the others through the log.
       const update = mergeInHalves(updates)
-      const maySend = update.length <= LIVE_BYTES_MAX && replica.status.writeAccess === 'allowed'
+      const maySend = update.length <= LIVE_BYTES_MAX && vault.status.writeAccess === 'allowed'
 
-      return maySend ? keys.sealLive(update, replica.members.hasReaders) : undefined
+      return maySend ? keys.sealLive(update, vault.members.hasReaders) : undefined
     })
   }
 
@@ -194,7 +224,7 @@ export class LiveFrames {
     const isAnswer = this.#needsIntroduction
 
     this.enqueue(this.#outgoing, async () => {
-      const { keys, acl } = this.#replica.members
+      const { keys, acl } = this.vault.members
       const { epoch } = acl
       const sealed = keys && (await seal(keys))
       if (sealed === undefined) {
@@ -206,7 +236,7 @@ export class LiveFrames {
         return
       }
 
-      this.#replica.connection?.send(documentFrame(kind, 0, sealed))
+      this.vault.connection?.send(documentFrame(kind, 0, sealed))
       if (kind === 'presence' && isAnswer) {
         this.#needsIntroduction = false
       }
@@ -215,7 +245,7 @@ export class LiveFrames {
 
   /** Nobody can apply our later live edits without these, which may be another writer's. */
   readonly #repeat = oncePerMicrotask(() => {
-    const unlogged = this.otherClientCount > 0 && mergeOldest(this.#replica.local.copy.pending)
+    const unlogged = this.otherClientCount > 0 && mergeOldest(this.local.copy.pending)
     if (unlogged) {
       this.#sendEdits([unlogged])
     }
@@ -232,7 +262,7 @@ export class LiveFrames {
     }
 
     this.#wasDirect = isDirect
-    this.#replica.dispatch({ kind: 'pathChanged', isDirect })
+    this.vault.dispatch({ kind: 'pathChanged', isDirect })
 
     // A link that has failed may have taken our last frames with it.
     if (isDirect) {
@@ -242,8 +272,8 @@ export class LiveFrames {
     }
   }
 
-  handleAclChange(): void {
-    const { epoch } = this.#replica.members.acl
+  #handleAclChange(): void {
+    const { epoch } = this.vault.members.acl
     this.#unmuteIfCutOff()
     this.peers?.followAcl()
     this.announce()
@@ -259,7 +289,7 @@ export class LiveFrames {
 
   /** Applies updates, and passes on what is new in them. Returns true if they may be new. */
   apply(updates: readonly Uint8Array[], source: UpdateSource): boolean {
-    const { local } = this.#replica
+    const { local } = this
     const forward = (update: Uint8Array) => this.#forward(update, source)
 
     return local.apply(updates, this.peers?.isActive && !local.hasDiverged ? forward : undefined)
@@ -268,8 +298,9 @@ export class LiveFrames {
   /**
    * Applies an edit that is not in the log yet, and keeps it in case its author fails to append.
    */
-  applyUnlogged(update: Uint8Array, source: 'edge' | SyncPeer, mayBeOwn: boolean): void {
-    const { local, machine, members } = this.#replica
+  applyUnlogged(update: Uint8Array, source: 'edge' | DirectSource, mayBeOwn: boolean): void {
+    const { local } = this
+    const { machine, members } = this.vault
     if (local.isDamaged) {
       return
     }
@@ -295,7 +326,7 @@ export class LiveFrames {
       local.copy.countAllAsOwnWork()
     }
 
-    local.onChange()
+    local.vault.onChange()
   }
 
   /** Applies a connected client's live edit, whichever path it has taken. */
@@ -307,7 +338,9 @@ export class LiveFrames {
   }
 
   receive(frame: DocumentFrame): void {
-    this.enqueue(this.#incoming, () => this.#receive(frame))
+    if (LIVE_FRAMES.includes(frame.kind)) {
+      this.enqueue(this.#incoming, () => this.#receive(frame))
+    }
   }
 
   async #receive({ kind, number, payload }: DocumentFrame): Promise<void> {
@@ -362,11 +395,7 @@ export class LiveFrames {
           this.#answered.add(number)
           this.#reviewAnswers()
         }
-        return
       }
-
-      default:
-        return this.#drop()
     }
   }
 
@@ -375,10 +404,10 @@ export class LiveFrames {
    * after a failure, we wait for that and try again.
    */
   async #decrypt(open: (keys: EpochKeys) => Promise<Uint8Array | undefined>): Promise<Uint8Array> {
-    const replica = this.#replica
-    const tryCurrentKeys = () => replica.members.keys && open(replica.members.keys)
+    const { vault } = this
+    const tryCurrentKeys = () => vault.members.keys && open(vault.members.keys)
 
-    const plaintext = (await tryCurrentKeys()) ?? (await replica.idle().then(tryCurrentKeys))
+    const plaintext = (await tryCurrentKeys()) ?? (await vault.idle().then(tryCurrentKeys))
     if (plaintext === undefined) {
       throw new WireError('bad-value')
     }
@@ -390,9 +419,9 @@ export class LiveFrames {
 
   /** All clients get a `joined` frame when one connects. */
   async #handleJoin(otherClientCount: number): Promise<void> {
-    const replica = this.#replica
-    if (replica.members.keys === undefined) {
-      await replica.idle()
+    const { vault } = this
+    if (vault.members.keys === undefined) {
+      await vault.idle()
     }
 
     this.#needsIntroduction = true
@@ -404,7 +433,7 @@ export class LiveFrames {
     this.#reviewAnswers()
 
     this.peers?.joinHiddenRoomIfShared()
-    getExtensions(replica.host).onDocumentJoin?.(replica.id)
+    getExtensions(vault.host).onDocumentJoin?.(vault.id)
   }
 
   #handleLeave(address: number): void {
@@ -415,7 +444,7 @@ export class LiveFrames {
     this.#reviewAnswers()
 
     if (this.#writers.delete(address)) {
-      this.#replica.dispatch({ kind: 'writerLeft' })
+      this.vault.dispatch({ kind: 'writerLeft' })
     }
   }
 
@@ -428,10 +457,10 @@ export class LiveFrames {
   #stopAwaitingAnswers(): void {
     this.hasHeardOthers = true
     this.#answerDeadline?.cancel()
-    this.#replica.events.emit('status')
+    this.vault.events.emit('status')
   }
 
-  handleEdgeLoss(): void {
+  #handleEdgeLoss(): void {
     this.enqueue(this.#incoming, () => {
       this.#setOtherClientCount(0)
       this.presence.forgetAllSockets()
@@ -447,7 +476,7 @@ export class LiveFrames {
 
   #setOtherClientCount(count: number): void {
     this.otherClientCount = count
-    this.#replica.dispatch({ kind: 'othersChanged', count })
+    this.vault.dispatch({ kind: 'othersChanged', count })
     this.reviewPath()
   }
 

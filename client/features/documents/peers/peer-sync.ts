@@ -47,8 +47,9 @@ import {
   wallClockMs,
 } from '../../../host/index.ts'
 import type { Role } from '../api.ts'
-import type { Replica } from '../replica.ts'
+import type { Vault } from '../vault.ts'
 import { decodeStateVector, EMPTY_UPDATE, encodeStateAsUpdate, encodeStateVector } from '../yjs.ts'
+import type { DirectPeers, LiveFrames, UpdateSource } from './live-frames.ts'
 
 /** The hidden room is named after the first 22 characters of the tag, which hold 132 bits. */
 const ROOM_NAME_LENGTH = 22
@@ -58,11 +59,8 @@ const LINK_LOST_CODES: readonly ErrorCode[] = ['peer-unreachable', 'timeout', 'c
 
 const NOTHING_DENIED = 0
 
-/** Where an update has come from. `edge` includes live edits that have taken a direct link. */
-export type UpdateSource = 'local' | 'edge' | SyncPeer
-
 /** A client at the other end of a link, or all other tabs of this identity together. */
-export interface SyncPeer {
+interface SyncPeer {
   readonly kind: 'peer' | 'tab'
   readonly endpoint: Endpoint
   readonly id: Uint8Array
@@ -110,18 +108,19 @@ const getSharedLinks = oncePer((host: FeatureHost) => {
   })
 
   host.peers.onMessage((from, bytes) => tellEach((document) => document.receiveOnLink(from, bytes)))
-  getLinks(host).onChange(() => tellEach(({ replica }) => replica.live.reviewPath()))
+  getLinks(host).onChange(() => tellEach(({ live }) => live.reviewPath()))
   getRooms(host).onMembersChange(() => tellEach((document) => document.followRoom()))
   extendCore(host, {
-    onBlockChange: () => tellEach(({ replica }) => replica.live.presence.refresh()),
+    onBlockChange: () => tellEach(({ live }) => live.presence.refresh()),
   })
 
   return { documents, linked }
 })
 
-export class PeerSync {
-  readonly replica: Replica
+export class PeerSync implements DirectPeers {
+  readonly live: LiveFrames
 
+  readonly #vault: Vault
   readonly #tag: Uint8Array
   readonly #incoming = new SerialQueue()
 
@@ -138,26 +137,29 @@ export class PeerSync {
   #hiddenRoom: Promise<(() => void) | undefined> | undefined
 
   /** Does nothing if this client lacks the document's keys. */
-  static async start(replica: Replica): Promise<void> {
-    const { suite, room, epochs } = replica.members
+  static async start(live: LiveFrames): Promise<void> {
+    const { vault } = live
+    const { suite, room, epochs } = vault.members
 
     // The keys of the first epoch are the only ones that every member has, whenever it joined.
     const firstKey = epochs[0]?.readKey
     const tag = room
-      ? await suite.hash.sha256(utf8(replica.id))
+      ? await suite.hash.sha256(utf8(vault.id))
       : firstKey && (await deriveDocumentKey(suite, firstKey, 'room'))
 
-    if (tag !== undefined && !replica.isClosing) {
-      new PeerSync(replica, tag).joinHiddenRoomIfShared()
+    if (tag !== undefined && !vault.isClosing) {
+      new PeerSync(live, tag).joinHiddenRoomIfShared()
     }
   }
 
-  private constructor(replica: Replica, tag: Uint8Array) {
-    const { self, waypost } = replica.host
-    this.replica = replica
+  private constructor(live: LiveFrames, tag: Uint8Array) {
+    const { vault } = live
+    const { self, waypost } = vault.host
+    this.live = live
+    this.#vault = vault
     this.#tag = tag
-    this.#greetedVersion = replica.members.acl.version
-    replica.live.peers = this
+    this.#greetedVersion = vault.members.acl.version
+    live.peers = this
 
     // Only an identity that is stored on the device can be in use in other tabs too.
     const channelName = `waypost documents ${self.id} ${toBase64url(tag)}`
@@ -168,7 +170,7 @@ export class PeerSync {
       this.#tabChannel.onmessage = ({ data }) => this.#receive(tabs, data)
     }
 
-    const { documents, linked } = getSharedLinks(replica.host)
+    const { documents, linked } = getSharedLinks(vault.host)
     documents.add(this)
     for (const endpoint of linked) {
       this.updateLink(endpoint, true)
@@ -176,7 +178,7 @@ export class PeerSync {
   }
 
   close(): void {
-    getSharedLinks(this.replica.host).documents.delete(this)
+    getSharedLinks(this.#vault.host).documents.delete(this)
     this.#peers.clear()
     this.#tabChannel?.close()
     this.#tabChannel = undefined
@@ -195,14 +197,14 @@ export class PeerSync {
       this.followRoom()
     }
 
-    this.replica.live.reviewPath()
+    this.live.reviewPath()
   }
 
   #add(kind: SyncPeer['kind'], endpoint: Endpoint): SyncPeer {
     const peer = { kind, endpoint, id: parsePeerId(endpoint.id), aclVersion: 0 }
     this.#peers.set(endpoint.connectionId, peer)
 
-    if (this.replica.live.isCutOff || kind === 'tab' || this.#present.has(endpoint.connectionId)) {
+    if (this.live.isCutOff || kind === 'tab' || this.#present.has(endpoint.connectionId)) {
       this.#greet(peer)
     }
 
@@ -211,7 +213,7 @@ export class PeerSync {
 
   /** Notes the linked peers that have entered or left the application's room. */
   followRoom(): void {
-    if (this.replica.members.room === undefined) {
+    if (this.#vault.members.room === undefined) {
       return
     }
 
@@ -231,13 +233,13 @@ export class PeerSync {
 
   /** Who is in the application's room or in the hidden one, with the rights that they have now. */
   get #inRoom(): readonly Endpoint[] {
-    const { room } = this.replica.members
+    const { room } = this.#vault.members
     if (room === undefined) {
       return [...this.#present.values()]
     }
 
     // Peers who do not know the document's password could use our messages to test guesses.
-    const joined = getRooms(this.replica.host).get(room.name)
+    const joined = getRooms(this.#vault.host).get(room.name)
     return joined !== undefined && joined.password === room.password ? joined.members : []
   }
 
@@ -247,14 +249,14 @@ export class PeerSync {
 
   /** A document without a room joins a hidden one once another client has it open. */
   joinHiddenRoomIfShared(): void {
-    const { host, members, live } = this.replica
-    const isNeeded = members.room === undefined && live.otherClientCount > 0
+    const { host, members } = this.#vault
+    const isNeeded = members.room === undefined && this.live.otherClientCount > 0
 
     if (isNeeded && getConnectivity(host).canConnect) {
       const name = toBase64url(this.#tag).slice(0, ROOM_NAME_LENGTH)
 
       this.#hiddenRoom ??= loadCode(() => import('./hidden-room.ts'))
-        .then(({ joinHiddenRoom }) => joinHiddenRoom(this.replica, name, this.#setPresent))
+        .then(({ joinHiddenRoom }) => joinHiddenRoom(this.#vault, name, this.#setPresent))
         .catch((error) => {
           // Updates still go through the edge, and we try again when the next client joins.
           this.#hiddenRoom = undefined
@@ -271,7 +273,7 @@ export class PeerSync {
     if (!isPresent) {
       this.#present.delete(connectionId)
       this.#hidePresence(endpoint)
-      return this.replica.live.reviewPath()
+      return this.live.reviewPath()
     }
 
     this.#present.set(connectionId, endpoint)
@@ -281,12 +283,13 @@ export class PeerSync {
   }
 
   #hidePresence({ connectionId }: Endpoint): void {
-    this.replica.live.presence.forgetRoute(connectionId)
+    this.live.presence.forgetRoute(connectionId)
   }
 
   /** Call this when the ACL changes. A removed member's link stays, but its presence must go. */
   followAcl(): void {
-    const { members, live } = this.replica
+    const { live } = this
+    const { members } = this.#vault
     const isNewVersion = members.keys !== undefined && members.acl.version !== this.#greetedVersion
     if (isNewVersion) {
       this.#greetedVersion = members.acl.version
@@ -305,7 +308,7 @@ export class PeerSync {
 
   /** Returns all other clients that are connected to the edge, if each can take live frames. */
   findEveryoneDirect(): Set<SyncPeer> | undefined {
-    const { presence, otherClientCount } = this.replica.live
+    const { presence, otherClientCount } = this.live
     const peers = new Set<SyncPeer>()
 
     for (const { id, connectionId } of presence.senders.values()) {
@@ -325,7 +328,7 @@ export class PeerSync {
    * even on an open edge, because that is where a ban shows while nobody talks to the log.
    */
   #takesLiveFrames(peer: SyncPeer): boolean {
-    const { host, members } = this.replica
+    const { host, members } = this.#vault
     const { greeting, endpoint } = peer
 
     const isUpToDate = greeting?.version === members.acl.version && !greeting.isOffline
@@ -340,7 +343,7 @@ export class PeerSync {
    * Returns the rights that the peer lacks, as bits of `DENIED`, or undefined if we do not know.
    */
   #findDeniedRights({ kind, endpoint }: SyncPeer): number | undefined {
-    const { host, members } = this.replica
+    const { host, members } = this.#vault
     const inRoom = kind === 'peer' ? this.#findInRoom(endpoint) : undefined
     if (inRoom !== undefined) {
       return inRoom.access?.denied ?? NOTHING_DENIED
@@ -358,7 +361,7 @@ export class PeerSync {
 
   /** If this is false, we neither send the peer anything nor accept anything from it. */
   #maySyncWith(peer: SyncPeer): boolean {
-    const { status, members } = this.replica
+    const { status, members } = this.#vault
 
     // An ACL that conflicts with the edge's may list members that have been removed.
     const isSuspended = status.hasAclConflict && peer.kind === 'peer'
@@ -372,7 +375,7 @@ export class PeerSync {
 
   /** An invitation has no role here, or its holder could take part without ever joining. */
   #findListedRole({ id }: SyncPeer): Role | undefined {
-    const { isShared, acl } = this.replica.members
+    const { isShared, acl } = this.#vault.members
     const slot = isShared ? undefined : acl.find(id)
 
     return slot?.invitation ? undefined : slot?.role
@@ -387,11 +390,11 @@ export class PeerSync {
     // An admin's entries might come from a device that has since been removed, which only the edge
     // would refuse. So we take them from a peer only while we are cut off, or from our own tabs.
     if (needsSendRight(entry)) {
-      return (this.replica.live.isCutOff || peer.kind === 'tab') && this.#hasRight(peer, 'send')
+      return (this.live.isCutOff || peer.kind === 'tab') && this.#hasRight(peer, 'send')
     }
 
     // An invitation that has signed an entry must not have expired, unless an admin passes it on.
-    const invitation = this.replica.members.acl.signerOf(entry)?.invitation
+    const invitation = this.#vault.members.acl.signerOf(entry)?.invitation
     const isFromAdmin = this.#maySyncWith(peer) && this.#findListedRole(peer) === 'admin'
 
     return (
@@ -408,7 +411,7 @@ export class PeerSync {
 
   /** The peers that have the document open, and with which we sync directly right now. */
   get #receivers(): SyncPeer[] {
-    const { isCutOff } = this.replica.live
+    const { isCutOff } = this.live
 
     return [...this.#peers.values()].filter(
       ({ kind, greeting }) => greeting && (kind === 'tab' || greeting.isOffline || isCutOff),
@@ -424,15 +427,15 @@ export class PeerSync {
   }
 
   #greet(peer: SyncPeer, kind: Greeting['kind'] = 'hello'): void {
-    const { doc, members, live } = this.replica
+    const { live } = this
 
     if (this.#maySyncWith(peer)) {
-      const { version } = members.acl
+      const { version } = this.#vault.members.acl
       this.#send(peer, {
         kind,
         version,
         isOffline: live.isCutOff,
-        stateVector: encodeStateVector(doc),
+        stateVector: encodeStateVector(live.local.doc),
       })
     }
   }
@@ -469,7 +472,8 @@ export class PeerSync {
    * to prove that, as it does for live edits.
    */
   #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
-    const { members, live } = this.replica
+    const { live } = this
+    const { members } = this.#vault
 
     return this.#sendSealed(peer, 'update', async (keys) => {
       if (live.isMuted && peer.kind === 'peer') {
@@ -485,7 +489,7 @@ export class PeerSync {
   }
 
   async #sendSealed(peer: SyncPeer, kind: SealedMessage['kind'], seal: Seal): Promise<void> {
-    const { keys, acl } = this.replica.members
+    const { keys, acl } = this.#vault.members
     const { epoch } = acl
     if (keys === undefined || !this.#maySyncWith(peer)) {
       return
@@ -499,7 +503,7 @@ export class PeerSync {
   }
 
   #send(peer: SyncPeer, message: Greeting | SealedMessage): void {
-    const { host } = this.replica
+    const { host } = this.#vault
     const bytes = encodeCbor([message], 'message')
     if (peer.kind === 'tab') {
       return this.#tabChannel?.postMessage(bytes)
@@ -538,16 +542,16 @@ export class PeerSync {
   }
 
   #receive(peer: SyncPeer, bytes: Uint8Array): void {
-    const { replica } = this
+    const vault = this.#vault
 
-    replica.live.enqueue(this.#incoming, async () => {
+    this.live.enqueue(this.#incoming, async () => {
       // We cannot decrypt the message yet, but the log may be about to deliver the keys.
-      if (replica.members.keys === undefined) {
-        await replica.idle()
+      if (vault.members.keys === undefined) {
+        await vault.idle()
       }
 
       const isStillLinked = this.#peers.get(peer.endpoint.connectionId) === peer
-      if (!isStillLinked || replica.local.isDamaged || !this.#maySyncWith(peer)) {
+      if (!isStillLinked || this.live.local.isDamaged || !this.#maySyncWith(peer)) {
         return
       }
 
@@ -561,7 +565,9 @@ export class PeerSync {
     peer: SyncPeer,
     { kind, version, isOffline, stateVector }: Greeting,
   ): Promise<void> {
-    const { doc, local, live, status } = this.replica
+    const { live } = this
+    const { local } = live
+    const { status } = this.#vault
     peer.greeting = { isOffline, version }
     peer.aclVersion = version
     live.reviewPath()
@@ -574,7 +580,10 @@ export class PeerSync {
     // because it carries the ACL entries that the peer lacks.
     const hasOnlyLoggedEdits = local.copy.pending.size === 0
     const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || status.writeAccess === 'allowed')
-    await this.#sendUpdate(peer, mayShare ? encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE)
+    await this.#sendUpdate(
+      peer,
+      mayShare ? encodeStateAsUpdate(local.doc, stateVector) : EMPTY_UPDATE,
+    )
 
     // Once both of us reach the edge again, the peer's presence belongs to its socket there.
     if (!this.#receivers.includes(peer)) {
@@ -586,13 +595,14 @@ export class PeerSync {
 
   async #open(peer: SyncPeer, message: SealedMessage): Promise<void> {
     const { kind, epoch, roster: entries, sealed } = message
-    const { replica } = this
-    const { members, live, host } = replica
+    const { live } = this
+    const { vault } = live
+    const { members, host } = vault
 
     if (entries.length > 0) {
       const isAllowed = (entry: LogEntry) => this.#acceptsAclEntry(peer, entry)
-      await replica.runAlone(
-        async () => replica.status.hasAclConflict || members.add(entries, isAllowed),
+      await vault.runAlone(
+        async () => vault.status.hasAclConflict || members.add(entries, isAllowed),
       )
     }
 

@@ -3,39 +3,39 @@
 
 import { equalBytes, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { documentIdInKey, getFeatureHost, type Storage } from '../../../host/index.ts'
-import type { Replica } from '../replica.ts'
+import type { Vault } from '../vault.ts'
 import { FOLDERS, MARK, queueFolder } from './keys.ts'
 
 /**
  * Starts to erase the copy of a deleted document. Returns undefined if it must stay for now. The
  * erasure leaves a mark, so that opening the document by name does not create it again.
  */
-export function tryToErase(replica: Replica): Promise<void> | undefined {
-  const { copy, hasQueuedFiles } = replica.local
+export function tryToErase(vault: Vault): Promise<void> | undefined {
+  const { local, reader, isDeleting } = vault
 
   // Without a log, this is typically a new device that has opened the document by name, and did not
   // know yet that it was deleted. Its edits and files are new work, which must not be lost, unless
   // the application has deleted the document itself or has discarded them.
-  const keepsWork = copy.rows.length === 0 && !replica.isDeleting && !copy.isFrozen
-  if (keepsWork && (copy.pending.size > 0 || hasQueuedFiles)) {
+  const keepsWork = reader.content.copy.rows.length === 0 && !isDeleting && !local.isFrozen
+  if (keepsWork && (vault.pendingEdits.length > 0 || local.hasQueuedFiles)) {
     return undefined
   }
 
   // Even then, another tab may have stored new work that this copy has not seen.
-  return erase(replica, { keepsWork })
+  return erase(vault, { keepsWork })
 }
 
-async function erase(replica: Replica, { keepsWork }: { keepsWork: boolean }): Promise<void> {
-  const { id, local, host } = replica
+async function erase(vault: Vault, { keepsWork }: { keepsWork: boolean }): Promise<void> {
+  const { id, local, host } = vault
   const { storage } = host
 
-  const freezing = local.copy.freeze()
+  const freezing = local.freeze()
   local.onChange()
   await freezing
 
   const files = getFeatureHost(host.waypost, 'attachments').storage
   if (!keepsWork && (await files.list(queueFolder(id), { limit: 1 })).length > 0) {
-    await (await replica.loadFiles()).deleteAll()
+    await (await vault.loadFiles()).deleteAll()
   }
 
   const folders = [

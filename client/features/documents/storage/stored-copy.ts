@@ -8,7 +8,6 @@
 // without a lock. That is safe because a tab deletes an entry only in the commit with which it
 // writes the same content elsewhere.
 
-import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
@@ -19,18 +18,17 @@ import {
 } from '../../../../protocol/features/documents/append-schedule.ts'
 import { LOG_START, type LogPosition } from '../../../../protocol/features/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../../../protocol/features/documents/limits.ts'
-import type { LogRow } from '../../../../protocol/features/documents/sync-types.ts'
+import type { LogRow, PendingEdit } from '../../../../protocol/features/documents/sync-types.ts'
+import { BOOKKEEPING_MARK, type StorageEntry } from '../../../host/index.ts'
 import {
-  BOOKKEEPING_MARK,
-  type Changes,
-  type Storage,
-  type StorageEntry,
-  WriteBuffer,
-} from '../../../host/index.ts'
-import type { Role } from '../api.ts'
+  type LocalVault,
+  readStoredVault,
+  type StoredVault,
+  type VaultStore,
+} from '../local-vault.ts'
 import { findHarmfulUpdates, mergeInHalves } from '../yjs.ts'
 import { Coverage } from './coverage.ts'
-import { FOLDERS, queueFolder } from './keys.ts'
+import { FOLDERS } from './keys.ts'
 
 /**
  * Every keystroke adds a pending update. We merge the small ones this often, so that a document
@@ -41,34 +39,10 @@ const MERGE_EVERY_UPDATES = 256
 /** A batch becomes one entry of the log. It stays well below the size limit of an entry. */
 const BATCH_BYTES_MAX = BLOB_BYTES_MAX / 2
 
-/** Stored in place of a role that this client has lost. */
-const LOST_ROLE = 'none'
-
-/** The storage of one identity's documents. A page can open it before its client has started. */
-export interface DocumentStore {
-  readonly identityId: string
-  readonly network: string
-  readonly storage: Storage
-
-  /** The storage of `attachments`, where files wait for their upload. */
-  readonly files: Storage
-
-  /** False for a temporary identity, whose storage lives only in memory. */
-  readonly isPersistent: boolean
-
-  /** True once the browser has deleted this site's storage. */
-  isEvicted(): boolean
-
-  commit(changes: Changes): Promise<void>
-}
-
 /** What a store has of one document. */
-export interface StoredContent {
-  readonly id: string
+export interface StoredContent extends StoredVault {
   readonly rows: readonly LogRow[]
   readonly pending: readonly StorageEntry[]
-  readonly role: Role | typeof LOST_ROLE | undefined
-  readonly hasQueuedFiles: boolean
 
   /**
    * True if the document has synced on this device before, or was begun here. The rows of a first
@@ -78,31 +52,22 @@ export interface StoredContent {
 }
 
 /** Nothing is verified here, because the device stores only what it has verified. */
-export async function readStoredContent(store: DocumentStore, id: string): Promise<StoredContent> {
+export async function readStoredContent(store: VaultStore, id: string): Promise<StoredContent> {
   const logFolder = `${FOLDERS.log}${id}/`
-  const [entries, queuedFiles] = await Promise.all([
-    store.storage.listTogether([logFolder, `${FOLDERS.pending}${id}/`]),
-    store.files.list(queueFolder(id), { limit: 1 }),
-  ])
+  const folders = [logFolder, `${FOLDERS.pending}${id}/`]
+  const { entries, ...vault } = await readStoredVault(store, id, folders)
 
   const below = (folder: string) => entries.filter(([key]) => key.startsWith(folder))
   const rows = below(`${logFolder}rows/`).map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
   const pending = below(FOLDERS.pending)
-  const role = below(`${logFolder}role`)[0]?.[1]
 
   // Another tab may have deleted rows to free space, while this document was open.
   const syncedSeq = below(`${logFolder}synced`)[0]?.[1]
   const lastSeq = followChain(rows).at(-1)?.seq ?? 0
   const wasBegunHere = rows.length === 0 && pending.some(([key]) => !key.includes(BOOKKEEPING_MARK))
+  const isComplete = syncedSeq ? lastSeq >= (decodeCbor(syncedSeq)[0] as number) : wasBegunHere
 
-  return {
-    id,
-    rows,
-    pending,
-    role: role && (new TextDecoder().decode(role) as StoredContent['role']),
-    hasQueuedFiles: queuedFiles.length > 0,
-    isComplete: syncedSeq ? lastSeq >= (decodeCbor(syncedSeq)[0] as number) : wasBegunHere,
-  }
+  return { ...vault, rows, pending, isComplete }
 }
 
 export interface UpdateOrigin extends Omit<WaitingEdit, 'update'> {
@@ -116,58 +81,38 @@ export interface UpdateOrigin extends Omit<WaitingEdit, 'update'> {
 /** A reader keeps content that the log has lost, but cannot append it. */
 const KEPT_BY_READER: UpdateOrigin = { adoptAtMs: 0, isUnrelated: true, isBookkeeping: true }
 
-export interface PendingUpdate extends WaitingEdit, UpdateOrigin {
+export interface PendingUpdate extends PendingEdit, UpdateOrigin {
   readonly coverage: Coverage
-
-  /** False for an edit that another client has sent us, and is responsible for. */
-  readonly isOwn: boolean
-
-  /** Undefined until the copy is loaded. */
-  readonly key: string | undefined
 }
 
 export class StoredCopy {
-  store: DocumentStore | undefined
-
-  /** Undefined until `load`. Until then, edits wait in memory. */
-  id: string | undefined
-
   /** The entries of the log, oldest first. The first may be a checkpoint. */
   rows: LogRow[] = []
 
-  /** Oldest first. */
+  /** Oldest first. Until `load`, they wait in memory. */
   readonly pending = new Set<PendingUpdate>()
 
-  isFrozen = false
-
-  readonly #writes: WriteBuffer
-  #role: StoredContent['role']
+  readonly #vault: LocalVault
   #coverage: Coverage | undefined
 
   /** The start of the keys of this tab's pending updates. */
   #pendingPrefix: string | undefined
   #addedCount = 0
 
-  /** `onCommit` is called after each attempt to commit, even a failed one. */
-  constructor(onCommit: () => void) {
-    this.#writes = new WriteBuffer(
-      (changes) => (this.store as DocumentStore).commit(changes),
-      onCommit,
-    )
+  constructor(vault: LocalVault) {
+    this.#vault = vault
+    vault.onFreeze = () => this.#deletePending(() => true)
   }
 
   /**
    * Takes up what the store has. `tabId` must be unique to this copy. Returns the edits that were
    * waiting in memory and that the log lacks, which the caller must add again or give up.
    */
-  load(store: DocumentStore, content: StoredContent, tabId: string): Uint8Array[] {
+  load(content: StoredContent, tabId: string): Uint8Array[] {
     const waiting = [...this.pending]
     this.pending.clear()
 
-    this.store = store
-    this.id = content.id
     this.rows = followChain(content.rows)
-    this.#role = content.role
     this.#coverage = undefined
     this.#pendingPrefix = `${FOLDERS.pending}${content.id}/${tabId}/`
 
@@ -175,7 +120,7 @@ export class StoredCopy {
     for (const [key, update] of content.pending) {
       const coverage = Coverage.fromUpdate(update)
       if (coverage === undefined || this.coverage.contains(coverage)) {
-        this.#writes.set(key, undefined)
+        this.#vault.save(key, undefined)
       } else {
         const isKept = content.role === 'read' && key.includes(BOOKKEEPING_MARK)
         this.pending.add({ update, coverage, key, isOwn: !isKept, ...(isKept && KEPT_BY_READER) })
@@ -256,13 +201,19 @@ export class StoredCopy {
     }
   }
 
+  /** Records that the rows are everything that the edge had, so that a page may show them. */
+  markComplete(): void {
+    const key = `${FOLDERS.log}${this.#vault.id}/synced`
+    this.#vault.save(key, encodeCbor([this.position.seq], 'seq'))
+  }
+
   /** Deletes these rows from storage. Returns how many of their bytes have become pending. */
   #moveToPending(rows: readonly LogRow[]): number {
-    const origin = this.#role === 'read' ? KEPT_BY_READER : {}
+    const origin = this.#vault.storedRole === 'read' ? KEPT_BY_READER : {}
 
     let bytes = 0
     for (const row of rows) {
-      this.#writes.set(this.#rowKey(row), undefined)
+      this.#vault.save(this.#rowKey(row), undefined)
       bytes += this.addPending(row.update, origin) ? row.update.length : 0
     }
 
@@ -270,12 +221,12 @@ export class StoredCopy {
   }
 
   #saveRow(row: LogRow): void {
-    this.#writes.set(this.#rowKey(row), encodeCbor([row], 'row'))
+    this.#vault.save(this.#rowKey(row), encodeCbor([row], 'row'))
   }
 
   #rowKey(row: LogRow): string {
     const name = `${isCheckpoint(row) ? 'checkpoint ' : ''}${toBase64url(row.digest)}`
-    return `${FOLDERS.log}${this.id}/rows/${row.seq}/${name}`
+    return `${FOLDERS.log}${this.#vault.id}/rows/${row.seq}/${name}`
   }
 
   // ---- pending updates --------------------------------------------------------------------------
@@ -283,7 +234,7 @@ export class StoredCopy {
   /** Returns false, and does nothing, if the update is malformed or the log already contains it. */
   addPending(update: Uint8Array, origin: UpdateOrigin = {}): boolean {
     const coverage = Coverage.fromUpdate(update)
-    if (coverage === undefined || this.isFrozen || this.coverage.contains(coverage)) {
+    if (coverage === undefined || this.#vault.isFrozen || this.coverage.contains(coverage)) {
       return false
     }
 
@@ -313,7 +264,7 @@ export class StoredCopy {
     this.pending.add({ ...pending, key })
 
     if (key !== undefined) {
-      this.#writes.set(key, pending.update)
+      this.#vault.save(key, pending.update)
     }
   }
 
@@ -321,7 +272,7 @@ export class StoredCopy {
     for (const pending of [...this.pending].filter(condition)) {
       this.pending.delete(pending)
       if (pending.key !== undefined) {
-        this.#writes.set(pending.key, undefined)
+        this.#vault.save(pending.key, undefined)
       }
     }
   }
@@ -344,61 +295,6 @@ export class StoredCopy {
 
     this.#deletePending(isMergeable)
     this.#savePending({ update, coverage, sentLiveAtMs, isOwn: parts.some(({ isOwn }) => isOwn) })
-  }
-
-  // ---- small records ----------------------------------------------------------------------------
-
-  /** Tells a client whose role has been taken away from one that has never had any. */
-  get hasLostRole(): boolean {
-    return this.#role === LOST_ROLE
-  }
-
-  /** With this, a page knows its role before it has loaded the code that reads the ACL. */
-  saveRole(role: Role | undefined): void {
-    const value = role ?? (this.#role && LOST_ROLE)
-    if (value !== undefined && value !== this.#role) {
-      this.#role = value
-      this.#writes.set(`${FOLDERS.log}${this.id}/role`, utf8(value))
-    }
-  }
-
-  /** Records that we have caught up with the edge. The background sync can skip us for a while. */
-  markSynced(dateMs: number): void {
-    this.#writes.set(`${FOLDERS.log}${this.id}/synced`, encodeCbor([this.position.seq], 'seq'))
-    this.#writes.set(FOLDERS.checked + this.id, encodeCbor([dateMs], 'date'))
-  }
-
-  /** Stores something else of this document, in order with its content. */
-  save(key: string, value: Uint8Array): void {
-    this.#writes.set(key, value)
-  }
-
-  // ---- committing -------------------------------------------------------------------------------
-
-  /** True if the copy is loaded, and every change has been committed. */
-  get isStored(): boolean {
-    return this.id !== undefined && this.#writes.isEmpty
-  }
-
-  get failure(): Error | undefined {
-    return this.#writes.failure
-  }
-
-  /** Writes the changes now. It never rejects: failed changes go with the next commit. */
-  commit(): Promise<void> {
-    return this.#writes.commit()
-  }
-
-  close(): Promise<void> {
-    return this.#writes.close()
-  }
-
-  /** Gives up the pending updates, and closes. The caller can then delete the copy from storage. */
-  freeze(): Promise<void> {
-    this.#deletePending(() => true)
-    this.isFrozen = true
-
-    return this.close()
   }
 }
 

@@ -9,7 +9,8 @@ import {
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
 import { LogConnection } from '../../../../client/features/documents/log/connection.ts'
-import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
+import { Replica } from '../../../../client/features/documents/replica.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { replaceIdentity } from '../../../../client/users.ts'
@@ -52,10 +53,10 @@ async function moveAway(
 ): Promise<DocumentAccess> {
   const host = getFeatureHost(waypost, 'documents')
   const access = { id, self: await memberKeys(host.suite, host.suite.random(32)), former: [former] }
-  const replica = await getOpenDocuments(host.waypost).load(access)
-  replica.dispatch({ kind: 'connect' })
-  await expect.poll(() => replica.members.slot).toBeDefined()
-  await replica.close()
+  const { vault } = await Replica.load(getOpenVaults(host.waypost), access)
+  vault.dispatch({ kind: 'connect' })
+  await expect.poll(() => vault.members.slot).toBeDefined()
+  await vault.close()
 
   return access
 }
@@ -169,7 +170,7 @@ it('a share that has moved to a new identity is not synced until the user opens 
   await replace(mallory)
   const phone = await open(who.userId, 2, { version: 2 })
   const host = getFeatureHost(phone, 'documents')
-  await syncClosedDocuments(getOpenDocuments(host.waypost), { isRefresh: true })
+  await syncClosedDocuments(getOpenVaults(host.waypost), { isRefresh: true })
   expect(await host.storage.list(`roster/${spec.id}/`)).toEqual([])
   expect(await listDocuments(phone)).toMatchObject([{ id: spec.id, openedAt: undefined }])
   await shows(await openPrivateDocument(phone, spec.url).ready, 'large')

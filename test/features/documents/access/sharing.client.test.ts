@@ -11,7 +11,7 @@ import {
   watchDocuments,
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
@@ -35,7 +35,7 @@ const roles = ({ members }: PrivateDocument) =>
   members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
 const backgroundSync = (waypost: ReadyWaypost) =>
-  syncClosedDocuments(getOpenDocuments(waypost), { isRefresh: true })
+  syncClosedDocuments(getOpenVaults(waypost), { isRefresh: true })
 const initial = (doc: Doc) => body({ doc }).insert(0, 'plan')
 
 function watched(waypost: ReadyWaypost) {

@@ -4,7 +4,8 @@
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { derivePrivateAccess } from '../../../../client/features/documents/access.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
-import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
+import { Replica } from '../../../../client/features/documents/replica.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
@@ -75,13 +76,13 @@ it('lets the server grant one document, make it read-only and revoke it while an
 it("admits a restricted user to their own catalogue, but not to another user's", async () => {
   const restricted = withAccess({ documents: [], readOnly: ['*'] })
   const host = getFeatureHost(await client(restricted), 'documents')
-  const documents = getOpenDocuments(host.waypost)
+  const vaults = getOpenVaults(host.waypost)
   const access = await derivePrivateAccess(host, 'catalogue')
-  const catalogue = await documents.load(access)
-  await documents.connect(catalogue)
+  const catalogue = await Replica.load(vaults, access)
+  await vaults.connect(catalogue.vault)
   body(catalogue).insert(0, 'listed')
   await catalogue.sync()
-  expect(catalogue.id).toBe(
+  expect(catalogue.vault.id).toBe(
     toBase64url(await documentId(host.suite.hash, host.self.bytes, CATALOGUE_SALT)),
   )
   const stranger = await rawSocket(edge.url, access, { token: await restricted.token() })

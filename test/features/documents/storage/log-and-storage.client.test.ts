@@ -14,7 +14,7 @@ import {
   type SharedDocument,
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-import { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { tryDecode } from '../../../../protocol/core/wire/frames.ts'
@@ -138,7 +138,7 @@ it('background sync uploads the edits of closed documents, and downloads them to
   await first.close()
   await edge.up()
   const sync = (waypost: ReadyWaypost) =>
-    syncClosedDocuments(getOpenDocuments(waypost), { isRefresh: true })
+    syncClosedDocuments(getOpenVaults(waypost), { isRefresh: true })
   await sync(await client('ada'))
   const identities = identitiesIn(directory)
   await identities.import(

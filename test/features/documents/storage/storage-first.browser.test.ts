@@ -296,7 +296,7 @@ it('gives a React component the copy, and keeps the handle when the client start
 it('downloads its code before the first call, which may come when the site is down', async () => {
   const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
   const downloaded = Promise.all(
-    ['open-documents', 'member-list'].map((name) =>
+    ['open-replica', 'member-list'].map((name) =>
       page.waitForEvent('requestfinished', (request) => request.url().includes(`/${name}`)),
     ),
   )
@@ -308,7 +308,7 @@ it('downloads its code before the first call, which may come when the site is do
 
 it('keeps to its timeout while its code is downloading', async () => {
   const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
-  await page.route(/\/assets\/open-documents/, () => {})
+  await page.route(/\/assets\/open-replica/, () => {})
   await load(page, { client: AUTH })
 
   const code = await page.evaluate(`waypost.ready

@@ -210,7 +210,7 @@ it('reports a failure to send the edit of such a copy', async () => {
   const { tab, waypost, notes } = await openEarly()
   const download = Promise.reject(new TypeError('Failed to fetch'))
   download.catch(() => {})
-  tab.page.downloads.set('open_documents_exports', download)
+  tab.page.downloads.set('open_replica_exports', download)
 
   await append(tab, notes, ' two')
   await team.until(() => notes.saved === 'device')

@@ -19,7 +19,7 @@ beforeEach(async () => {
 })
 
 const open = (userId: string, device?: string) => team.device(userId, device).open()
-const internals = (waypost: ReadyWaypost) => team.sdk.getOpenDocuments(waypost)
+const internals = (waypost: ReadyWaypost) => team.sdk.getOpenVaults(waypost)
 const syncClosed = (tab: Tab) =>
   tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost), { isRefresh: true }))
 
@@ -322,26 +322,25 @@ it('closes the catalogue again if its notes cannot be read', async () => {
   let openCount = 0
 
   const listing = ada.run((waypost) => {
-    const documents = internals(waypost)
-    const load = documents.load.bind(documents)
-    documents.load = async (...args) => {
+    const { Replica } = team.sdk
+    const { load } = Replica
+    Replica.load = async (...args) => {
       const replica = await load(...args)
-      const close = replica.close.bind(replica)
       openCount += 1
-      replica.close = () => {
+      replica.vault.signal.addEventListener('abort', () => {
         openCount -= 1
-        return close()
-      }
+      })
 
       return replica
     }
 
-    const { storage } = documents.host
+    const vaults = internals(waypost)
+    const { storage } = vaults.host
     const list = storage.list.bind(storage)
     storage.list = (prefix) =>
       prefix === 'opened/' ? Promise.reject(new Error('unreadable')) : list(prefix)
 
-    return team.sdk.syncClosedDocuments(documents, { isRefresh: true })
+    return team.sdk.syncClosedDocuments(vaults, { isRefresh: true })
   })
 
   await expect(listing).rejects.toThrow('unreadable')

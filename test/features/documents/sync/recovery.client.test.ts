@@ -70,7 +70,7 @@ it('a document reports why the edge refused it, and does not retry', async () =>
 })
 
 it('a document retries importing its code after a failed load', async () => {
-  const restoreImports = failImportsOf('client/features/documents/open-documents.ts')
+  const restoreImports = failImportsOf('client/features/documents/open-replica.ts')
   const document = openPrivateDocument(await openClient(edge.url, withAccess({})), 'notes')
   document.on('state', () => {})
   await expect.poll(() => document.error?.message).toContain('a part of the client did not load')

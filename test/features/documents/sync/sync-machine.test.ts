@@ -69,7 +69,6 @@ function createState(memberChanges: object) {
     rows: [] as LogRow[],
     position: { seq: 1, digest: ZERO_HASH },
     checkpointSeq: 0,
-    store: { isPersistent: true },
     pending: new Set<WaitingEdit & { isOwn: true }>(),
   }
 
@@ -93,6 +92,7 @@ function createHost(memberChanges: object = {}) {
   const { members, copy, results } = createState(memberChanges)
   const options = {
     members,
+    device: { store: { isPersistent: true } },
     content: { copy },
     schema: 0,
     isOpenedByApplication: true,

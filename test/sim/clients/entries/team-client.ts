@@ -25,7 +25,8 @@ export {
   watchDocuments,
 } from '../../../../client/features/documents/index.ts'
 export { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-export { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
+export { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
+export { Replica } from '../../../../client/features/documents/replica.ts'
 export { createBackend } from '../../../../client/features/server/index.ts'
 export { openTopic } from '../../../../client/features/topics/index.ts'
 export { runReplacement } from '../../../../client/features/users/api.ts'

@@ -1,11 +1,9 @@
-// Opens the replicas of a client's documents, and keeps track of them. This file and its imports
-// are what a room's document loads once its client has started. Whatever else is needed loads on
-// demand: the list of members, the catalogue with the background sync, the queue of files, and
-// versions.
+// Keeps track of a client's open vaults, and of the work that closed ones have left on the device.
+// This file and its imports are what every vault loads once its client has started.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { DOCUMENT_KEEP_ALIVE_MS } from '../../../protocol/features/documents/limits.ts'
@@ -27,51 +25,35 @@ import {
   type Waypost,
   wallClockMs,
 } from '../../host/index.ts'
-import { type DocumentAccess, getDocumentEdge } from './access.ts'
+import { type FoundDocument, getDocumentEdge } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
-import { type FoundDocument, findAccess } from './find-access.ts'
-import { CatalogueNotes } from './list/notes.ts'
-import { LocalDocument } from './local-document.ts'
-import { Membership } from './members/membership.ts'
-import { PeerSync } from './peers/peer-sync.ts'
-import type { DocumentPresence } from './peers/presence.ts'
-import { Replica, type ReplicaOptions } from './replica.ts'
+import { type CatalogueNote, CatalogueNotes } from './list/notes.ts'
+import type { VaultStore } from './local-vault.ts'
 import { deleteUnusedLogs, tryToErase } from './storage/erasures.ts'
 import { FOLDERS, toShortcutKey } from './storage/keys.ts'
-import { type DocumentStore, readStoredContent } from './storage/stored-copy.ts'
-import { applyAsEdit, buildUpdate, type Doc, hasContent, onNextEdit } from './yjs.ts'
+import type { Vault } from './vault.ts'
 
 /** After these, the edge does not let this client read the document. */
 const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused']
 
 const WORK_CHECK_PERIOD_MS = 600_000
 
-/** The options of a document that matter for opening its replica. */
-export interface OpenSettings {
-  readonly initial: ((doc: Doc) => void) | undefined
-
-  /** The option `version`. It has another name, because the ACL has versions too. */
-  readonly schema: number
-
-  readonly listed: boolean
-}
-
-export const getOpenDocuments = oncePer(
-  (waypost: Waypost) => new OpenDocuments(getFeatureHost(waypost, 'documents')),
+export const getOpenVaults = oncePer(
+  (waypost: Waypost) => new OpenVaults(getFeatureHost(waypost, 'documents')),
 )
 
-export class OpenDocuments {
+export class OpenVaults {
   readonly host: FeatureHost
   readonly notes: CatalogueNotes
 
-  /** The replicas that have been started, and have not closed yet. */
-  readonly replicas = new Set<Replica>()
+  /** The vaults that have been started, and have not closed yet. */
+  readonly vaults = new Set<Vault>()
 
   /** Resolves when the erasures of deleted documents that have begun so far are over. */
   erasing: Promise<unknown> = Promise.resolve()
 
   /** Set once a feed has been opened. `findStranded` resolves to the ids of documents. */
-  posts: { findStranded(): Promise<string[]>; send(replica: Replica): Promise<void> } | undefined
+  posts: { findStranded(): Promise<string[]>; send(vault: Vault): Promise<void> } | undefined
 
   #usesBackgroundSync = false
   #workTimer: ReturnType<typeof setInterval> | undefined
@@ -81,14 +63,14 @@ export class OpenDocuments {
     this.notes = new CatalogueNotes(host)
 
     host.onClose(async () => {
-      await Promise.all([...this.replicas].map((replica) => replica.close()))
+      await Promise.all([...this.vaults].map((vault) => vault.close()))
       await this.erasing
     })
 
     host.waypost.on('access', () => {
-      for (const replica of this.replicas) {
-        replica.dispatch({ kind: 'accessGained' })
-        replica.files?.retryRefused()
+      for (const vault of this.vaults) {
+        vault.dispatch({ kind: 'accessGained' })
+        vault.files?.retryRefused()
       }
     })
 
@@ -116,44 +98,18 @@ export class OpenDocuments {
   }
 
   #flush(): void {
-    for (const replica of this.replicas) {
-      replica.dispatch({ kind: 'flush' })
+    for (const vault of this.vaults) {
+      vault.dispatch({ kind: 'flush' })
     }
   }
 
   isOpen(id: string): boolean {
-    return [...this.replicas].some((replica) => replica.id === id)
+    return [...this.vaults].some((vault) => vault.id === id)
   }
 
   // ---- loading and starting ---------------------------------------------------------------------
 
-  /** Loads a document from this device, without connecting it. The caller must close it. */
-  async load(access: DocumentAccess, options: ReplicaOptions = {}, local = new LocalDocument()) {
-    const id = toBase64url(access.id)
-    const store = this.#createStore(id)
-    const { copy } = local
-
-    const members = new Membership(this.host.suite, access, (key, value) => copy.save(key, value))
-
-    // A page may have loaded the copy before its client started.
-    const isLoaded = copy.store !== undefined
-    copy.store = store
-
-    const [content] = await Promise.all([
-      isLoaded ? undefined : readStoredContent(store, id),
-      members.load(store.storage, access.creation),
-    ])
-
-    // The catalogue only lists other documents, so its edits are not worth delaying a sign-out.
-    local.role = members.role
-    if (content !== undefined) {
-      local.load(store, content, access.isCatalogue)
-    }
-
-    return new Replica(this, access, local, members, options)
-  }
-
-  #createStore(id: string): DocumentStore {
+  createStore(id: string): VaultStore {
     const { host, notes } = this
     const { storage, self } = host
 
@@ -179,15 +135,37 @@ export class OpenDocuments {
     }
   }
 
-  /** Connects a replica to the edge, and records on this device if we lose access to it. */
-  start(replica: Replica): void {
-    const { access } = replica
-    this.replicas.add(replica)
-    replica.signal.addEventListener('abort', () => this.replicas.delete(replica))
+  /** Connects a vault to the edge, and records on this device what becomes of it. */
+  start(vault: Vault): void {
+    this.vaults.add(vault)
+    vault.signal.addEventListener('abort', () => this.vaults.delete(vault))
 
-    const stopWatching = replica.events.add('status', () => {
-      const { syncProblem } = replica.status
-      const erasure = syncProblem === 'deleted' ? tryToErase(replica) : undefined
+    this.#recordStatus(vault)
+    this.#watchForLoss(vault)
+    vault.connect()
+  }
+
+  /** After we have caught up with the edge, the background sync can skip the vault for a while. */
+  #recordStatus(vault: Vault): void {
+    let wasSynced = false
+
+    vault.watchStatus(() => {
+      const { role, isSynced } = vault.status
+      vault.local.saveRole(role)
+
+      if (isSynced && !wasSynced) {
+        vault.local.save(FOLDERS.checked + vault.id, encodeCbor([wallClockMs()], 'date'))
+      }
+      wasSynced = isSynced
+    })
+  }
+
+  #watchForLoss(vault: Vault): void {
+    const { access } = vault
+
+    const stopWatching = vault.events.add('status', () => {
+      const { syncProblem } = vault.status
+      const erasure = syncProblem === 'deleted' ? tryToErase(vault) : undefined
 
       // If erasing fails, the background sync tries again.
       if (erasure !== undefined) {
@@ -200,22 +178,24 @@ export class OpenDocuments {
         this.notes.addRemoval(access)
       }
     })
-
-    replica.connect()
   }
 
-  /** Starts a replica for background work, and waits until we know that we are a member. */
-  async connect(replica: Replica, limits?: CallOptions): Promise<void> {
+  /** Starts a vault for background work, and waits until we know that we are a member. */
+  async connect(vault: Vault, limits?: CallOptions): Promise<void> {
     this.host.signal.throwIfAborted()
     limits?.signal?.throwIfAborted()
 
-    this.start(replica)
-    await waitForAdmission(replica, limits)
+    this.start(vault)
+    await waitForAdmission(vault, limits)
   }
 
-  // ---- the application's documents --------------------------------------------------------------
+  // ---- the application's vaults -----------------------------------------------------------------
 
-  async find(target: DocumentTarget): Promise<FoundDocument> {
+  /** `findAccess` derives the id and the keys to which this target leads. */
+  async find(
+    target: DocumentTarget,
+    findAccess: (host: FeatureHost, target: DocumentTarget) => Promise<FoundDocument>,
+  ): Promise<FoundDocument> {
     const { host } = this
     getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
@@ -241,101 +221,41 @@ export class OpenDocuments {
   }
 
   /**
-   * Starts the replica of a document that the application has opened. `admit` resolves once we know
-   * that we are a member, and rejects if the edge says otherwise.
+   * Starts a vault that the application has opened. `describe` returns what the catalogue should
+   * say about it. The result waits until we know that we are a member, and rejects if we are not.
    */
-  async open(
-    { access, origin, wasDeleted }: FoundDocument,
-    { schema, initial, listed }: OpenSettings,
-    local: LocalDocument,
-    presence: DocumentPresence,
-  ): Promise<{ replica: Replica; admit(signal: AbortSignal): Promise<void> }> {
-    const { host } = this
-    const initialUpdate = initial && !wasDeleted && (await this.buildInitialUpdate(initial))
-    const replica = await this.load(access, { schema, presence }, local)
-
-    // Every device can make the initial content, so it does not count as begun here.
-    const isNewHere = !local.hadContent && local.copy.rows.length === 0
-    if (initialUpdate && isNewHere && local.role !== 'read' && local.apply([initialUpdate])) {
-      local.copy.addPending(initialUpdate, { isBookkeeping: true })
-      local.onChange()
-    }
-
-    // This makes us visible to the others.
-    const { id, connectionId, userId } = host.waypost
-    presence.identify({ id, connectionId, userId })
+  open(vault: Vault, describe: () => CatalogueNote): (signal: AbortSignal) => Promise<void> {
+    const { access, members } = vault
 
     // The catalogue is told once we know our role, and again at the end, when the size is known.
     // Without a role, it is told only of edits, which the background sync must be able to find.
-    const opening = { schema, openedAtMs: Date.now(), isUnlisted: !listed, ...origin }
+    const opening = {
+      openedAtMs: Date.now(),
+      isRemoved: false,
+      isDeleted: false,
+      isUnopened: false,
+    }
     const noteOpening = () => {
-      const isWorthListing = local.role !== undefined || local.hasUnsentEdits
-      if (isWorthListing && !ACCESS_PROBLEMS.includes(replica.status.syncProblem)) {
-        const bytes = local.copy.rows.reduce((sum, { update }) => sum + update.length, 0)
-        const fate = { isRemoved: false, isDeleted: false, isUnopened: false }
-        this.notes.add(access, { ...opening, ...fate, bytes })
+      const hasUnsentEdits = vault.pendingEdits.some(({ isOwn }) => isOwn)
+      const isWorthListing = members.role !== undefined || hasUnsentEdits
+      if (isWorthListing && !ACCESS_PROBLEMS.includes(vault.status.syncProblem)) {
+        this.notes.add(access, { ...opening, ...describe() })
       }
     }
 
-    this.start(replica)
+    this.start(vault)
     noteOpening()
+    vault.signal.addEventListener('abort', noteOpening)
 
-    if (host.self.isPersistent && access.room !== undefined) {
+    if (this.host.self.isPersistent && access.room !== undefined) {
       this.#watchForBackgroundWork()
     }
 
-    replica.signal.addEventListener('abort', () => {
-      noteOpening()
-      if (!replica.hasNothingToUpload && !local.hasEditsAtRisk) {
-        this.syncInBackground({ hasUnsentWork: true })
-      }
-    })
-
-    const admit = async (signal: AbortSignal) => {
+    return async (signal) => {
       signal.throwIfAborted()
-      if (await waitForAdmission(replica, { signal, timeoutMs: Infinity })) {
+      if (await waitForAdmission(vault, { signal, timeoutMs: Infinity })) {
         noteOpening()
       }
-
-      await PeerSync.start(replica)
-      if (host.self.isPersistent) {
-        this.#prepareForOutages(replica).catch(host.report.failure('preparing for outages'))
-      }
-    }
-
-    return { replica, admit }
-  }
-
-  /**
-   * Builds the initial content with a Yjs client id derived from the content's hash. All devices
-   * then produce the same update, so the content is not duplicated.
-   */
-  async buildInitialUpdate(initial: (doc: Doc) => void): Promise<Uint8Array> {
-    const digest = await this.host.suite.hash.sha256(buildUpdate(initial, 0))
-    return buildUpdate(initial, new DataView(digest.buffer, digest.byteOffset).getUint32(0))
-  }
-
-  /** Applies a later call's invitation, which may grant a higher role, and its initial content. */
-  async applyLaterCall(replica: Replica, target: DocumentTarget, { initial }: OpenSettings) {
-    if (target.url?.invitationSeed !== undefined) {
-      const { invitation } = (await findAccess(this.host, target)).access
-      await replica.runAlone(async () => Object.assign(replica.members, { invitation }))
-    }
-
-    if (initial !== undefined && !hasContent(replica.doc) && replica.status.role !== 'read') {
-      applyAsEdit(replica.doc, await this.buildInitialUpdate(initial))
-    }
-  }
-
-  async #prepareForOutages(replica: Replica): Promise<void> {
-    // Browsers may otherwise evict a site's data, as Safari does after seven days. They are free to
-    // decline anyway.
-    onNextEdit(replica.doc, () => void globalThis.navigator?.storage?.persist?.().catch(() => {}))
-
-    // `attach()` works offline, when it would be too late to download its code.
-    if (replica.members.room === undefined) {
-      this.syncInBackground()
-      await replica.loadFiles()
     }
   }
 
@@ -419,9 +339,9 @@ export class OpenDocuments {
     const edits = await storage.list(FOLDERS.pending)
     const files = await getFeatureHost(waypost, 'attachments').storage.list(QUEUED_FILES_FOLDER)
 
-    const locals = [...this.replicas].map(({ local }) => local)
-    const sentKeys = new Set(locals.flatMap(({ copy }) => [...copy.pending].map(({ key }) => key)))
-    const uploadingIds = locals.filter((local) => local.hasQueuedFiles).map(({ copy }) => copy.id)
+    const vaults = [...this.vaults]
+    const sentKeys = new Set(vaults.flatMap((vault) => vault.pendingEdits.map(({ key }) => key)))
+    const uploadingIds = vaults.filter(({ local }) => local.hasQueuedFiles).map(({ id }) => id)
 
     const stranded = [
       ...edits.filter(([key]) => !sentKeys.has(key) && !key.includes(BOOKKEEPING_MARK)),
@@ -437,9 +357,9 @@ export class OpenDocuments {
  * Waits for the edge to admit a client that is new to the document, and rejects if it does not.
  * Resolves to false at once if the stored ACL includes us.
  */
-async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise<boolean> {
-  const { invitation, wantsUndelete } = replica.access
-  const { group, acl, slot } = replica.members
+async function waitForAdmission(vault: Vault, limits?: CallOptions): Promise<boolean> {
+  const { invitation, wantsUndelete } = vault.access
+  const { group, acl, slot } = vault.members
 
   // A group's key changes from time to time, so an unlisted one does not mean that we lack access.
   if (group === undefined ? slot !== undefined : acl.version > 0) {
@@ -450,7 +370,7 @@ async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise
   const finalProblems = [...ACCESS_PROBLEMS, 'unverified', ...(wantsUndelete ? ['quota'] : [])]
 
   const hasAnswer = () => {
-    const { isSynced, hasEnded, problem, refusal } = replica.status
+    const { isSynced, hasEnded, problem, refusal } = vault.status
 
     // A caller without a time limit also waits for the end of a temporary refusal. A replaced
     // identity is refused until the application starts another client, however.
@@ -460,9 +380,9 @@ async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise
 
     return isSynced || hasEnded || (finalProblems.includes(problem) && !keepsTrying)
   }
-  await replica.until('openDocument', hasAnswer, limits)
+  await vault.until('openDocument', hasAnswer, limits)
 
-  const { role, problem, refusal, error } = replica.status
+  const { role, problem, refusal, error } = vault.status
   if (problem === 'quota' || (refusal !== undefined && ACCESS_PROBLEMS.includes(problem))) {
     throw error
   }
