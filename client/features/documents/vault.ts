@@ -3,6 +3,7 @@
 // feeds it, does its jobs, and offers the calls that wait for its status.
 //
 // It never looks into the log. Whoever wants that passes a *reader*, which does the log's jobs.
+// A vault without one skips the log, so the edge sends it nothing that a writer has put there.
 
 import { asLimitError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy, orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -47,9 +48,19 @@ export type LogJobs = Pick<
   'readContent' | 'forgetLog' | 'mergeEdits' | 'appendEdit' | 'startCheckpoint' | 'buildChange'
 >
 
+/** Stands in for the jobs that a reader leaves out. They find nothing, and write nothing. */
+const NO_LOG_JOBS: LogJobs = {
+  readContent: async () => 0,
+  forgetLog: () => {},
+  mergeEdits: () => undefined,
+  appendEdit: async () => 'not-allowed',
+  startCheckpoint: async () => false,
+  buildChange: async () => undefined,
+}
+
 export interface LogReader {
   readonly content: ContentView
-  readonly jobs: LogJobs
+  readonly jobs: Partial<LogJobs>
 
   /** The version of the application's data model. */
   readonly schema: number
@@ -69,7 +80,7 @@ export interface VaultParts {
   readonly members: Membership
   readonly local: LocalVault
 
-  readonly reader: LogReader
+  readonly reader?: LogReader
 }
 
 interface VaultEvents {
@@ -100,7 +111,7 @@ export class Vault {
   readonly access: DocumentAccess
   readonly members: Membership
   readonly local: LocalVault
-  readonly reader: LogReader
+  readonly reader: LogReader | undefined
   readonly machine: SyncMachine
   readonly events = new Listeners<VaultEvents>('vault', [
     'status',
@@ -138,9 +149,9 @@ export class Vault {
     this.machine = new SyncMachine({
       members,
       device: local,
-      content: reader.content,
-      schema: reader.schema,
-      isOpenedByApplication: reader.isOpenedByApplication,
+      content: reader?.content,
+      schema: reader?.schema ?? 0,
+      isOpenedByApplication: reader?.isOpenedByApplication ?? false,
       wantsUndelete: access.wantsUndelete,
       random: Math.random,
     })
@@ -248,7 +259,7 @@ export class Vault {
   // ---- the machine's jobs -----------------------------------------------------------------------
 
   async #doJob({ name, args }: Job): Promise<void> {
-    const jobs: SyncJobs = { ...this.#jobs, ...this.reader.jobs }
+    const jobs: SyncJobs = { ...this.#jobs, ...NO_LOG_JOBS, ...this.reader?.jobs }
     const job = jobs[name] as (...all: unknown[]) => unknown
     let outcome: SyncInput
 
@@ -306,7 +317,7 @@ export class Vault {
 
   /** The edits that the reader has, and the log lacks. */
   get pendingEdits(): PendingEdit[] {
-    return [...this.reader.content.copy.pending]
+    return [...(this.reader?.content.copy.pending ?? [])]
   }
 
   /** True if the edge has all edits and files, except for files that it has refused. */
@@ -442,7 +453,7 @@ export class Vault {
   }
 
   async #close(): Promise<void> {
-    await this.reader.beforeClose?.()
+    await this.reader?.beforeClose?.()
     this.dispatch({ kind: 'close' })
 
     // If the device's storage hangs, `saved` stays `memory`.

@@ -28,7 +28,7 @@ export const DOCUMENT_HEADERS = {
 const TYPES = {
   // Requests from a client. The edge answers each with `result`, except for `read` and `sweep`.
 
-  /** Payload: a `ReadRequest`. The answer is `page` or `denied`. */
+  /** Number: 1 to skip the log. Payload: a `ReadRequest`. The answer is `page` or `denied`. */
   read: 0x80,
   /**
    * Payload: an entry of the log or the ACL. Number: 0, or for an ACL entry that the client
@@ -196,10 +196,14 @@ const READ = t.extensible(
     digest: hash,
   }),
 )
-export type ReadRequest = t.Infer<typeof READ>
+
+export interface ReadRequest extends t.Infer<typeof READ> {
+  /** True to get only the ACL and the feeds, and neither the log nor live frames. */
+  readonly skipsLog?: boolean
+}
 
 export const encodeReadFrame = (request: ReadRequest) =>
-  documentFrame('read', 0, t.encode(READ, request))
+  documentFrame('read', request.skipsLog ? 1 : 0, t.encode(READ, request))
 export const parseRead = (payload: Uint8Array) => t.decode(READ, payload)
 
 const ENTRY = t.sized(t.rest, t.u32)
@@ -302,7 +306,7 @@ export function parseDocumentRequest(frame: DocumentFrame): DocumentRequest | un
 
   switch (kind) {
     case 'read':
-      return { kind, read: parseRead(payload) }
+      return { kind, read: { ...parseRead(payload), skipsLog: number !== 0 } }
 
     case 'append':
       return { kind, bytes: payload, firstUnreadSeq: number === 0 ? undefined : number }

@@ -47,20 +47,21 @@ import {
   toWriteProblem,
   type WriteProblem,
 } from './problems.ts'
-import type {
-  AclCall,
-  Answer,
-  ContentView,
-  Job,
-  LogRow,
-  MembersView,
-  SyncCall,
-  SyncEffect,
-  SyncInput,
-  SyncJobs,
-  SyncOptions,
-  SyncStatus,
-  WriteAccess,
+import {
+  type AclCall,
+  type Answer,
+  type ContentView,
+  type Job,
+  type LogRow,
+  type MembersView,
+  NO_CONTENT,
+  type SyncCall,
+  type SyncEffect,
+  type SyncInput,
+  type SyncJobs,
+  type SyncOptions,
+  type SyncStatus,
+  type WriteAccess,
 } from './sync-types.ts'
 
 /** The pause before reconnecting, after a connection has been ended without a problem. */
@@ -96,6 +97,7 @@ function* run<Name extends keyof SyncJobs>(
 export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   readonly #options: SyncOptions
   readonly #members: MembersView
+  readonly #content: ContentView
   readonly #copy: ContentView['copy']
   readonly #schedule: AppendSchedule
   readonly #effects: SyncEffect[] = []
@@ -161,7 +163,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   constructor(options: SyncOptions) {
     this.#options = options
     this.#members = options.members
-    this.#copy = options.content.copy
+    this.#content = options.content ?? NO_CONTENT
+    this.#copy = this.#content.copy
     this.#schedule = new AppendSchedule(this.#copy.pending, options.random())
   }
 
@@ -268,7 +271,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   #handleChange(): void {
-    this.#schedule.setInMemory(this.#options.content.saved === 'memory', this.#nowMs)
+    this.#schedule.setInMemory(this.#content.saved === 'memory', this.#nowMs)
 
     if (this.#options.device.isFrozen) {
       this.#stop(problemError('discarded'))
@@ -480,8 +483,9 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     const { self, invitation } = this.#members
     const { accessKey } = (this.#presentsInvitation && invitation) || this.#untriedKeys[0] || self
     const { position, checkpointSeq } = this.#copy
+    const skipsLog = this.#options.content === undefined
 
-    return encodeReadFrame({ ...position, accessKey, aclVersion, checkpointSeq })
+    return encodeReadFrame({ ...position, accessKey, aclVersion, checkpointSeq, skipsLog })
   }
 
   #requestPage(aclVersion?: number): void {
@@ -1088,7 +1092,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   #findStatus(before: SyncStatus | undefined): SyncStatus {
-    const { content } = this.#options
+    const content = this.#content
     const { problem: connectionProblem, refusal } = this.#failure ?? {}
     const isSynced = this.#phase !== 'unsynced'
     const writeAccess = this.#writeAccess
@@ -1126,7 +1130,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   /** Returns a problem that reconnecting cannot solve. */
   #findPermanentProblem(): DocumentProblem | undefined {
-    const { isDiscarded, hasDiverged, isDamaged, isOnlyForFeeds } = this.#options.content
+    const { isDiscarded, hasDiverged, isDamaged, isOnlyForFeeds } = this.#content
     const { role } = this.#members
 
     if (this.#failure?.problem === 'deleted') {

@@ -5,7 +5,7 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import type { DocumentAcl } from './acl.ts'
 import type { WaitingEdit } from './append-schedule.ts'
 import type { MemberKeys } from './crypto/member-keys.ts'
-import type { DocumentRole, LogEntry, LogPosition } from './entry.ts'
+import { type DocumentRole, LOG_START, type LogEntry, type LogPosition } from './entry.ts'
 import type { DocumentFrame, LogPage, RequestResult } from './frames.ts'
 import type { DocumentProblem, Refusal } from './problems.ts'
 
@@ -15,7 +15,9 @@ import type { DocumentProblem, Refusal } from './problems.ts'
 export interface SyncOptions {
   readonly members: MembersView
   readonly device: DeviceView
-  readonly content: ContentView
+
+  /** Without it, the machine skips the log, and follows only the ACL. */
+  readonly content: ContentView | undefined
 
   /** The version of the application's data model. */
   readonly schema: number
@@ -110,6 +112,16 @@ export interface ContentView {
   readonly isOnlyForFeeds?: boolean
   readonly hasDiverged: boolean
   readonly isDiscarded: boolean
+}
+
+/** What a client has that skips the log. */
+export const NO_CONTENT: ContentView = {
+  copy: { rows: [], position: LOG_START, checkpointSeq: 0, pending: new Set() },
+  saved: 'edge',
+  ownWorkSaved: 'edge',
+  isDamaged: false,
+  hasDiverged: false,
+  isDiscarded: false,
 }
 
 // ---- the status ---------------------------------------------------------------------------------

@@ -112,8 +112,8 @@ export class HostileClient extends Member {
 
   // ---- the edge ---------------------------------------------------------------------------------
 
-  /** Adopts the edge's ACL, and tells the edge that this client has read the whole log. */
-  async catchUp(): Promise<void> {
+  /** Adopts the edge's ACL, and tells the edge that this client has read or skips the log. */
+  async catchUp({ skipsLog = false } = {}): Promise<void> {
     const { log } = this.#scene
     if (!this.#socket.isAccepted) {
       await this.tab.run(() => this.#socket.networkChanged())
@@ -124,7 +124,7 @@ export class HostileClient extends Member {
 
     const { seq, digest } = log.head
     const known = { aclVersion: this.acl.version, checkpointSeq: log.checkpoint.seq }
-    this.send(encodeReadFrame({ ...known, seq, digest, accessKey: this.self.accessKey }))
+    this.send(encodeReadFrame({ ...known, seq, digest, accessKey: this.self.accessKey, skipsLog }))
     await this.request(documentFrame('barrier'))
   }
 

@@ -16,7 +16,7 @@ export function tryToErase(vault: Vault): Promise<void> | undefined {
   // Without a log, this is typically a new device that has opened the document by name, and did not
   // know yet that it was deleted. Its edits and files are new work, which must not be lost, unless
   // the application has deleted the document itself or has discarded them.
-  const keepsWork = reader.content.copy.rows.length === 0 && !isDeleting && !local.isFrozen
+  const keepsWork = reader?.content.copy.rows.length === 0 && !isDeleting && !local.isFrozen
   if (keepsWork && (vault.pendingEdits.length > 0 || local.hasQueuedFiles)) {
     return undefined
   }
