@@ -35,8 +35,8 @@ import {
   type Identity,
   loadCode,
 } from '../../host/index.ts'
-import { type DocumentUrl, parseId } from './document-url.ts'
-import { FOLDERS, queueFolder } from './storage/keys.ts'
+import { type DocumentTarget, type DocumentUrl, parseId } from './document-url.ts'
+import { derivePasswordSeed, FOLDERS, queueFolder } from './storage/keys.ts'
 
 export interface DocumentAccess {
   readonly id: Uint8Array
@@ -169,6 +169,15 @@ export async function deriveMemberKeys(
 }
 
 // ---- a room's document --------------------------------------------------------------------------
+
+/** The target must be a room. */
+export async function findRoom(host: FeatureHost, target: DocumentTarget): Promise<FoundDocument> {
+  const { room = '', password } = target
+  const seed = await derivePasswordSeed(host.waypost, host.self.network, target)
+  const access = await findRoomAccess(host, { name: room, password }, seed)
+
+  return { access, origin: seed ? { room, seed } : { room } }
+}
 
 /** Needs the edge only if the room has no password, and this device has no grant yet. */
 export async function findRoomAccess(

@@ -30,12 +30,10 @@ import {
   ignoreStorageFailure,
   keepTrying,
   Listeners,
-  loadCode,
   oncePer,
   openEarlyStorage,
   type Resource,
   type Waypost,
-  withDownloadTimeout,
 } from '../../host/index.ts'
 import type { PrivateDocumentEvents, Role } from './api.ts'
 import type { DocumentTarget } from './document-url.ts'
@@ -49,6 +47,7 @@ import type { Replica } from './replica.ts'
 import { derivePasswordSeed, toShortcutKey } from './storage/keys.ts'
 import { readStoredContent } from './storage/stored-copy.ts'
 import type { Vault } from './vault.ts'
+import { preload, type VaultSource } from './vault-source.ts'
 import type { Doc } from './yjs.ts'
 
 /** How long closing waits for the replica, if nothing else can save the edits. */
@@ -74,24 +73,6 @@ export interface Engine {
 
   /** Undefined for a room's document. */
   readonly members: MemberList | undefined
-}
-
-/** Time for a page to show its stored documents, with which a download would compete. */
-const PRELOAD_DELAY_MS = 500
-
-/**
- * Returns a loader of code, which a page also runs by itself soon after it has started. The site
- * may be unreachable by the time of the application's first call.
- */
-export function preload<Code>(download: () => Promise<Code>): () => Promise<Code> {
-  const load = () => withDownloadTimeout(loadCode(download))
-
-  // After a failure, the first call tries again, and reports the error.
-  if (typeof location !== 'undefined') {
-    setTimeout(() => load().catch(() => {}), PRELOAD_DELAY_MS)
-  }
-
-  return load
 }
 
 // Without the annotation, a Worker that imports only `fields` would contain the whole client.
@@ -132,7 +113,7 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
 /** The document that most recently used each Y.Doc, which the application may reuse. */
 const documentsByDoc = new WeakMap<Doc, ApplicationDocument>()
 
-export class ApplicationDocument {
+export class ApplicationDocument implements VaultSource {
   readonly waypost: Waypost
   readonly target: DocumentTarget
   readonly resource: Resource<PrivateDocumentEvents>

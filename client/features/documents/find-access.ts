@@ -7,28 +7,25 @@ import {
   deriveMemberAccess,
   derivePrivateAccess,
   type FoundDocument,
-  findRoomAccess,
+  findRoom,
   hasErased,
 } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
-import { derivePasswordSeed, FOLDERS } from './storage/keys.ts'
+import { FOLDERS } from './storage/keys.ts'
 
 /** Only a room without a password, or an inherited name, may need the edge. */
 export async function findAccess(
   host: FeatureHost,
   target: DocumentTarget,
 ): Promise<FoundDocument> {
-  const { name = '', url, room, password } = target
+  const { name = '', url, room } = target
 
   if (url !== undefined) {
     return { access: await deriveMemberAccess(host, url), origin: { invitedTo: url.name ?? '' } }
   }
 
   if (room !== undefined) {
-    const seed = await derivePasswordSeed(host.waypost, host.self.network, target)
-    const access = await findRoomAccess(host, { name: room, password }, seed)
-
-    return { access, origin: seed ? { room, seed } : { room } }
+    return findRoom(host, target)
   }
 
   // Opening the name of a document that this device has erased must not create it again. Without

@@ -35,11 +35,11 @@ import {
   type Engine,
   getApplicationDocuments,
   loadEngine,
-  preload,
 } from './application-document.ts'
 import { type DocumentTarget, formatUrl, parseId, parseTarget } from './document-url.ts'
 import type { MemberList } from './members/member-list.ts'
 import { PRESENCE_EVENTS } from './peers/presence.ts'
+import { preload, sourcesByHandle } from './vault-source.ts'
 import { Doc } from './yjs.ts'
 
 type Lifetime = OpenHandle<PrivateDocumentEvents>
@@ -50,8 +50,6 @@ const VERSION_MAX = 0xffff
 const OPTION_NAMES = ['doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
 const NO_PEERS = [] as const
 
-const documentsByHandle = new WeakMap<object, ApplicationDocument>()
-
 // A bundler drops this, with its download, unless the application imports `openPrivateDocument`.
 const loadMemberList = /* @__PURE__ */ preload(() => import('./members/member-list.ts'))
 
@@ -59,8 +57,8 @@ const loadVersions = () => loadCode(() => import('./versions.ts'))
 
 /** Returns what is behind a handle that the application has passed to the function `caller`. */
 export function getApplicationDocument(handle: object, caller: string): ApplicationDocument {
-  const document = documentsByHandle.get(handle)
-  if (document === undefined) {
+  const document = sourcesByHandle.get(handle)
+  if (!(document instanceof ApplicationDocument)) {
     throw new TypeError(`${caller}: the first argument must be a document, from openDocument()`)
   }
 
@@ -70,18 +68,11 @@ export function getApplicationDocument(handle: object, caller: string): Applicat
 export function createRoomDocument<Presence extends object>(
   room: Room<Presence>,
   options: DocumentOptions,
-  { isForFeed = false } = {},
 ): RoomDocument<Presence> {
   const { waypost, name, password } = getAppRoom(room, 'openDocument')
   const settings = checkSettings('openDocument', options, OPTION_NAMES)
   const target = { room: name, password }
-  const { source, lifetime, isLaterCall } = addHandle(waypost, target, target, settings)
-  const { local } = source
-
-  local.isOnlyForFeeds = isForFeed && (!isLaterCall || local.isOnlyForFeeds)
-  if (local.isDamaged) {
-    local.vault.onChange()
-  }
+  const { source, lifetime } = addHandle(waypost, target, target, settings)
 
   const released = new AbortController()
   const handle = exposeHandle(source, lifetime, options, { room }, () => released.abort())
@@ -223,7 +214,7 @@ function addHandle(
     lifetime.ownOpening = source.engine && applying
   }
 
-  return { source, lifetime, isLaterCall }
+  return { source, lifetime }
 }
 
 /** Adds what all documents have to the members of one kind. */
@@ -257,7 +248,7 @@ function exposeHandle<Members extends object>(
   const common = createCommonApi(source, lifetime)
   const api = Object.defineProperties(members, Object.getOwnPropertyDescriptors(common))
   const handle = lifetime.expose(api as Members & typeof common, limits, close)
-  documentsByHandle.set(handle, source)
+  sourcesByHandle.set(handle, source)
 
   return handle
 }

@@ -41,9 +41,6 @@ export class LocalDocument implements ContentView {
   /** True once the unsent edits have been given up, in any tab. */
   isDiscarded = false
 
-  /** True until the application gets the Y.Doc, if a room's feed has opened the document. */
-  isOnlyForFeeds = false
-
   // The owner sets these: first the application's document, and then its replica.
 
   /** Passes an edit on to others. Returns the time if it has reached the other clients live. */

@@ -25,18 +25,31 @@ import {
   type Waypost,
   wallClockMs,
 } from '../../host/index.ts'
-import { type FoundDocument, getDocumentEdge } from './access.ts'
+import { type DocumentAccess, type FoundDocument, findRoom, getDocumentEdge } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { type CatalogueNote, CatalogueNotes } from './list/notes.ts'
-import type { VaultStore } from './local-vault.ts'
+import { LocalVault, readStoredVault, type VaultStore } from './local-vault.ts'
+import { Membership } from './members/membership.ts'
 import { deleteUnusedLogs, tryToErase } from './storage/erasures.ts'
 import { FOLDERS, toShortcutKey } from './storage/keys.ts'
-import type { Vault } from './vault.ts'
+import { Vault } from './vault.ts'
 
 /** After these, the edge does not let this client read the document. */
 const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused']
 
 const WORK_CHECK_PERIOD_MS = 600_000
+
+/** What the feeds do with the posts that wait on this device, for the background sync. */
+interface StoredPosts {
+  /** Resolves to the ids of the vaults with posts that this client is not sending. */
+  findStranded(): Promise<string[]>
+
+  /** Call this before the vault connects, and `finish` once it is synced or cannot be. */
+  takeUp(vault: Vault): Promise<{ finish(): Promise<void> }>
+
+  /** For a vault that can never be opened again. */
+  refuse(id: string, error: WaypostError): Promise<void>
+}
 
 export const getOpenVaults = oncePer(
   (waypost: Waypost) => new OpenVaults(getFeatureHost(waypost, 'documents')),
@@ -52,8 +65,8 @@ export class OpenVaults {
   /** Resolves when the erasures of deleted documents that have begun so far are over. */
   erasing: Promise<unknown> = Promise.resolve()
 
-  /** Set once a feed has been opened. `findStranded` resolves to the ids of documents. */
-  posts: { findStranded(): Promise<string[]>; send(vault: Vault): Promise<void> } | undefined
+  /** Set once a feed has been opened. */
+  posts: StoredPosts | undefined
 
   #usesBackgroundSync = false
   #workTimer: ReturnType<typeof setInterval> | undefined
@@ -108,6 +121,25 @@ export class OpenVaults {
   }
 
   // ---- loading and starting ---------------------------------------------------------------------
+
+  /** Loads a vault that skips the log, without connecting it. The caller must close it. */
+  async load(access: DocumentAccess): Promise<Vault> {
+    const { host } = this
+    const id = toBase64url(access.id)
+    const store = this.createStore(id)
+
+    const local = new LocalVault()
+    local.store = store
+
+    const members = new Membership(host.suite, access, local.save)
+    const [stored] = await Promise.all([
+      readStoredVault(store, id),
+      members.load(store.storage, access.creation),
+    ])
+    local.load(store, stored)
+
+    return new Vault({ host, access, members, local })
+  }
 
   createStore(id: string): VaultStore {
     const { host, notes } = this
@@ -191,11 +223,8 @@ export class OpenVaults {
 
   // ---- the application's vaults -----------------------------------------------------------------
 
-  /** `findAccess` derives the id and the keys to which this target leads. */
-  async find(
-    target: DocumentTarget,
-    findAccess: (host: FeatureHost, target: DocumentTarget) => Promise<FoundDocument>,
-  ): Promise<FoundDocument> {
+  /** Finds a target's id and keys. Any but a room's needs the caller's `findAccess`. */
+  async find(target: DocumentTarget, findAccess = findRoom): Promise<FoundDocument> {
     const { host } = this
     getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
@@ -286,7 +315,7 @@ export class OpenVaults {
   })
 
   /**
-   * A room's document starts the background sync only if that has work. Another tab can leave some
+   * A room's vault starts the background sync only if that has work. Another tab can leave some
    * at any time, so we keep looking.
    */
   #watchForBackgroundWork(): void {

@@ -7,6 +7,7 @@
 import type { DeclaredClaims } from '../base/declarations.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../base/names.ts'
 import { SERVER_USER_ID } from './server-user.ts'
+import { WITHHELD } from './withheld.ts'
 
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
 export type Right = (typeof RIGHTS)[number]
@@ -206,7 +207,7 @@ function roomDenial(room: string): string {
   const isTooLong = room.length > SHOWN_ROOM_LENGTH_MAX
   const shown = isTooLong ? `${room.slice(0, SHOWN_ROOM_LENGTH_MAX - 3)}...` : room
 
-  return `the user may not join '${shown}'; add it to \`rooms\` in your login handler or token`
+  return `${WITHHELD.room} '${shown}'; add it to \`rooms\` in your login handler or token`
 }
 
 /** Returns the reason why the access does not allow the request, or undefined if it does. */
@@ -228,7 +229,7 @@ export function findDenial(
   }
 
   if (document !== undefined && !matches(access.documents, document)) {
-    return 'the user may not open this document'
+    return WITHHELD.document
   }
 
   if (right === undefined) {

@@ -1130,7 +1130,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   /** Returns a problem that reconnecting cannot solve. */
   #findPermanentProblem(): DocumentProblem | undefined {
-    const { isDiscarded, hasDiverged, isDamaged, isOnlyForFeeds } = this.#content
+    const { isDiscarded, hasDiverged, isDamaged } = this.#content
     const { role } = this.#members
 
     if (this.#failure?.problem === 'deleted') {
@@ -1143,7 +1143,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return 'discarded'
     }
 
-    return isDamaged && !isOnlyForFeeds ? 'damaged' : undefined
+    return isDamaged ? 'damaged' : undefined
   }
 
   /** Returns why we cannot append our edits. */

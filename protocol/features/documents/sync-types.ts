@@ -108,8 +108,6 @@ export interface ContentView {
   readonly saved: Place
   readonly ownWorkSaved: Place
   readonly isDamaged: boolean
-  /** True while only feeds hold the document. They do not need its Y.Doc to be intact. */
-  readonly isOnlyForFeeds?: boolean
   readonly hasDiverged: boolean
   readonly isDiscarded: boolean
 }

@@ -72,11 +72,11 @@ it('keeps a post through a crash during its upload', async () => {
 })
 
 it('refuses a post whose file exceeds the allowance, and sends the next', async () => {
-  const { team, ada, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.003' } })
+  const { team, ada, bob } = await startChat({ vars: { ALLOWANCE_SCALE: '0.004' } })
   const refusals: string[] = []
   ada.feed.on('refused', ({ content }, { message }) => refusals.push(`${content}: ${message}`))
   ada.tab.device.goOffline()
-  ada.tab.start(() => errorCode(ada.feed.post('video', { files: [createFile(2_000_000)] })))
+  ada.tab.start(() => errorCode(ada.feed.post('video', { files: [createFile(3_000_000)] })))
   await ada.expectTexts(['video?'])
   await ada.queue('next')
 

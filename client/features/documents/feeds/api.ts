@@ -65,7 +65,10 @@ export interface PostOptions extends CallOptions {
 export interface FeedEvents<Content = unknown> extends HandleEvents {
   /** `posts`, `count`, `hasOlder`, `canPost` or `canModerate` changed. */
   change(): void
-  /** A pending post was given up, perhaps after a reload, because the edge has refused it. */
+  /**
+   * A pending post was given up, perhaps after a reload, because the edge has refused it or the
+   * user has lost access. In the second case, the feed closes afterwards.
+   */
   refused(post: Post<Content>, error: WaypostError): void
 }
 

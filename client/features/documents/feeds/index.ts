@@ -1,6 +1,7 @@
 // `waypost/feeds`: stored, encrypted lists of posts, for chats, comments and activity.
 // protocol/features/documents/feeds/README.md describes the parts.
 
+import { hasLostAccess } from '../../../../protocol/features/documents/feeds/lost-access.ts'
 import {
   checkFeedName,
   checkPageSize,
@@ -9,25 +10,26 @@ import {
 import {
   type CallOptions,
   checkOptions,
-  getAppRoom,
   getOpenHandle,
   type Room,
   shareResource,
 } from '../../../host/index.ts'
 import type { SharedDocument } from '../api.ts'
-import { createRoomDocument, getApplicationDocument } from '../handles.ts'
+import { reportUncaught } from '../local-vault.ts'
+import { sourcesByHandle } from '../vault-source.ts'
 import type { Feed, FeedEvents, FeedOptions, PostOptions } from './api.ts'
 import { OpenFeed } from './open-feed.ts'
+import { openRoomVault } from './room-vault.ts'
 
 export type { Feed, FeedEvents, FeedOptions, Post, PostAuthor, PostOptions } from './api.ts'
 
 /**
  * Opens a feed of a room or a document, and returns it at once. It has the members, roles and keys
  * of that document, or of the room's, and closes with it. A room therefore needs logins or a
- * password. All of its feeds share one socket.
+ * password. All of its feeds share one socket, and do not load its document. If the page has that
+ * open anyway, pass it, so that the feeds use its socket.
  *
- * A name has up to 64 letters, digits and `_.:@-`, and the edge can see it. If you open the room's
- * document with a `version` or a `doc`, pass that document instead of the room.
+ * A name has up to 64 letters, digits and `_.:@-`, and the edge can see it.
  *
  * @example
  * const general = openFeed<string>(waypost.room('team'), 'general')
@@ -39,7 +41,7 @@ export function openFeed<Content = unknown>(
   name: string,
   options?: FeedOptions<Content>,
 ): Feed<Content>
-export function openFeed(parent: object, name: string, options: FeedOptions = {}): Feed {
+export function openFeed(roomOrDocument: object, name: string, options: FeedOptions = {}): Feed {
   checkOptions('openFeed', options, ['schema', 'pageSize', 'timeoutMs', 'signal'])
   const { schema, pageSize = DEFAULT_PAGE_SIZE } = options
   checkFeedName('openFeed', name)
@@ -48,31 +50,34 @@ export function openFeed(parent: object, name: string, options: FeedOptions = {}
     throw new TypeError('openFeed: schema must be a Standard Schema, as from Zod or Valibot')
   }
 
-  const isRoom = !('doc' in Object(parent)) && getAppRoom(parent as Room, 'openFeed') !== undefined
-  const document = isRoom
-    ? createRoomDocument(parent as Room, {}, { isForFeed: true })
-    : (parent as SharedDocument)
-  const source = getApplicationDocument(document, 'openFeed')
+  const documentSource = sourcesByHandle.get(roomOrDocument)
+  const { source, parent } = documentSource
+    ? { source: documentSource, parent: getOpenHandle(roomOrDocument, 'openFeed') }
+    : openRoomVault(roomOrDocument as Room)
 
-  // Each handle has its own schema and its own pages, so they share only the document.
+  // Each handle has its own schema and its own pages, so they share only the vault.
   const handle = shareResource<FeedEvents, never>(source.waypost, {
     key: Symbol('feed'),
     title: `the feed '${name}'`,
     events: ['change', 'refused'],
   })
   const feed = new OpenFeed(source, handle.resource, { name, schema, pageSize })
-  const documentHandle = getOpenHandle(document, 'openFeed')
 
-  handle.resource.onEnd = () => feed.close(() => isRoom && documentHandle.close())
+  // The application closes its document, whereas a room's vault is there only for the feeds.
+  handle.resource.onEnd = () => feed.close(() => documentSource ?? parent.close())
 
-  // The feed reports the errors of a document that the application never sees.
-  if (isRoom) {
-    document.on('state', () => {})
-  }
-
-  documentHandle.follow(handle.signal, ({ state, error }) =>
-    state === 'closed' ? void handle.close(error) : feed.showState(),
-  )
+  parent.follow(handle.signal, ({ state, error }) => {
+    if (state !== 'closed') {
+      feed.showState()
+    } else if (hasLostAccess(error)) {
+      feed
+        .refusePending(error)
+        .catch(reportUncaught)
+        .then(() => handle.close(error))
+    } else {
+      void handle.close(error)
+    }
+  })
 
   const calls = {
     post: (content: unknown, limits?: PostOptions) =>

@@ -9,8 +9,10 @@ import {
   encodeCbor,
   tryDecodeCbor,
 } from '../../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue, withDeadline } from '../../../../protocol/core/base/promises.ts'
 import { QUEUED_FILE_BYTES_MAX } from '../../../../protocol/features/attachments/limits.ts'
+import { hasLostAccess } from '../../../../protocol/features/documents/feeds/lost-access.ts'
 import {
   describePost,
   encodeBody,
@@ -32,6 +34,7 @@ import { problemError, SyncFailure } from '../../../../protocol/features/documen
 import {
   type CallOptions,
   checkOptions,
+  oncePer,
   type Resource,
   runSchema,
   type Schema,
@@ -39,20 +42,20 @@ import {
   within,
 } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import type { ApplicationDocument } from '../application-document.ts'
 import { reportUncaught } from '../local-vault.ts'
 import { FOLDERS } from '../storage/keys.ts'
+import type { VaultSource } from '../vault-source.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
-import {
-  type DocumentFeeds,
-  type FeedView,
-  getDocumentFeeds,
-  trackPosts,
-} from './document-feeds.ts'
+import { type FeedView, Outbox } from './outbox.ts'
 import { createDraft, type FeedRequests, refusalError } from './requests.ts'
+import { loadVaultCode } from './room-vault.ts'
+import { getVaultFeeds, trackPosts, type VaultFeeds } from './vault-feeds.ts'
 
 /** How long closing waits for the edge to store the pending posts. */
 const CLOSE_WAIT_MS = 1_000
+
+/** How long a feed whose user has lost access stays open, to report its pending posts. */
+const REFUSAL_WAIT_MS = 5_000
 
 interface Settings {
   readonly name: string
@@ -66,6 +69,23 @@ interface Item {
   readonly shown: Post | undefined
 }
 
+/** A room can be refused before its vault is loaded, and this device may still have its posts. */
+const findOutbox = oncePer(async ({ waypost, target, vault }: VaultSource) => {
+  const vaults = (await loadVaultCode()).getOpenVaults(waypost)
+  void trackPosts(vaults)
+
+  if (vault !== undefined) {
+    return getVaultFeeds(vault).outbox
+  }
+
+  // A device that has no key for the room has stored no posts either.
+  const found = await vaults.find(target).catch((error) => {
+    return hasLostAccess(error) ? undefined : vaults.host.report.failure('giving up posts')(error)
+  })
+
+  return found && new Outbox(vaults.host, toBase64url(found.access.id))
+})
+
 export class OpenFeed implements FeedView {
   readonly name: string
   /** The fields of the application's handle. */
@@ -77,26 +97,26 @@ export class OpenFeed implements FeedView {
     canModerate: false,
   }
 
-  readonly #source: ApplicationDocument
+  readonly #source: VaultSource
   readonly #resource: Resource<FeedEvents>
   readonly #settings: Settings
-  readonly #started: Promise<DocumentFeeds>
+  readonly #started: Promise<VaultFeeds>
   readonly #turns = new SerialQueue()
   /** Keeps a repeated edit from overtaking a later one. */
   readonly #changes = new SerialQueue()
 
-  #feeds: DocumentFeeds | undefined
+  #feeds: VaultFeeds | undefined
   #window: FeedWindow<Item> = { posts: [], count: 0, hasOlder: false }
   /** Our pending posts. Each is undefined until the schema has accepted it. */
   readonly #pending = new Map<OpenedPost, Post | undefined>()
   /** The latest page, from the edge or from this device. We are ready once we have one. */
   #page: Omit<OpenedPage, 'posts'> | undefined
-  /** The window is current for as long as these are the document's `requests`. */
+  /** The window is current for as long as these are the vault's `requests`. */
   #readWith: FeedRequests | undefined
   #isCatchingUp = false
   #hasCaughtUp = false
 
-  constructor(source: ApplicationDocument, resource: Resource<FeedEvents>, settings: Settings) {
+  constructor(source: VaultSource, resource: Resource<FeedEvents>, settings: Settings) {
     this.name = settings.name
     this.#source = source
     this.#resource = resource
@@ -111,7 +131,7 @@ export class OpenFeed implements FeedView {
     const { problem } = SyncFailure.from(error)
     const code = problem === 'unverified' || problem === 'version-mismatch' ? problem : 'internal'
 
-    // If the document is closing, the handle gets the reason from there.
+    // If the source is closing, the handle gets the reason from there.
     if (!this.#source.resource.closed.aborted) {
       void this.#resource.end(
         error instanceof WaypostError ? error : problemError(code, error as Error),
@@ -119,12 +139,12 @@ export class OpenFeed implements FeedView {
     }
   }
 
-  async #start(): Promise<DocumentFeeds> {
+  async #start(): Promise<VaultFeeds> {
     const { vaults, vault } = await this.#source.whenAdmitted
     const { closed } = this.#resource
-    const feeds = getDocumentFeeds(vault)
+    const feeds = getVaultFeeds(vault)
 
-    const [stored] = await Promise.all([vault.host.storage.get(this.#pageKey), feeds.load()])
+    const [stored] = await Promise.all([vault.host.storage.get(this.#pageKey), feeds.outbox.load()])
     const page = stored && (tryDecodeCbor(stored)[0] as OpenedPage | undefined)
     if (page !== undefined) {
       const keptSinceMs = page.retentionMs > 0 ? wallClockMs() - page.retentionMs : 0
@@ -142,26 +162,37 @@ export class OpenFeed implements FeedView {
     }
 
     if (!closed.aborted) {
-      feeds.views.add(this)
+      feeds.outbox.views.add(this)
       vault.events.add('status', () => this.showState(), { signal: closed })
       this.#feeds = feeds
-      await this.#addPending(feeds)
+      await this.#addPending(feeds.outbox)
       this.#show()
     }
 
     return feeds
   }
 
-  /** Calls `release` once we no longer need the document, which an upload can delay for long. */
+  /** Call this when the user has lost access, and close the handle afterwards. */
+  async refusePending(error: WaypostError): Promise<void> {
+    const refuse = async () => {
+      const outbox = await findOutbox(this.#source)
+      outbox?.views.add(this)
+      await outbox?.refuseAll(error)
+    }
+
+    await withDeadline(refuse(), REFUSAL_WAIT_MS, () => {})
+  }
+
+  /** Calls `release` once we no longer need the vault, which an upload can delay for long. */
   async close(release: () => unknown): Promise<void> {
     const feeds = this.#feeds
-    feeds?.views.delete(this)
-    await feeds?.intake.settled()
+    feeds?.outbox.views.delete(this)
+    await feeds?.outbox.intake.settled()
 
     // A call of `post()` reports it if its post is still pending afterwards.
-    if (feeds?.requests !== undefined && feeds.pending.size > 0) {
+    if (feeds?.requests !== undefined && feeds.outbox.pending.size > 0) {
       const sent = Promise.allSettled([feeds.flush()])
-      if (feeds.queue.some(({ draft }) => draft.fileIds.length > 0)) {
+      if (feeds.outbox.queue.some(({ draft }) => draft.fileIds.length > 0)) {
         return void sent.then(release)
       }
 
@@ -173,7 +204,7 @@ export class OpenFeed implements FeedView {
 
   // ---- reading ----------------------------------------------------------------------------------
 
-  #catchUp(feeds: DocumentFeeds): void {
+  #catchUp(feeds: VaultFeeds): void {
     this.#isCatchingUp = true
     feeds.send()
 
@@ -261,11 +292,15 @@ export class OpenFeed implements FeedView {
 
   /** A new post shows at once. One that has left the outbox stays until its news is applied. */
   async onOutboxChange(): Promise<void> {
-    const feeds = this.#feeds as DocumentFeeds
-    await this.#addPending(feeds)
+    const feeds = this.#feeds
+    if (feeds === undefined) {
+      return
+    }
+
+    await this.#addPending(feeds.outbox)
     this.#show()
 
-    const current = new Set(feeds.queue.map(({ post }) => post))
+    const current = new Set(feeds.outbox.queue.map(({ post }) => post))
     const ended = [...this.#pending.keys()].filter((post) => !current.has(post))
     if (ended.length > 0) {
       await this.#turns.run(() => {
@@ -277,7 +312,7 @@ export class OpenFeed implements FeedView {
     }
   }
 
-  async #addPending({ queue }: DocumentFeeds): Promise<void> {
+  async #addPending({ queue }: Outbox): Promise<void> {
     const added = queue.filter(
       ({ draft, post }) => draft.feed === this.name && !this.#pending.has(post),
     )
@@ -348,10 +383,11 @@ export class OpenFeed implements FeedView {
     })
   }
 
-  /** Call this whenever the document's state may have changed. */
+  /** Call this whenever the source's state may have changed. */
   showState(content: Partial<OpenFeed['shown']> = {}): void {
     const feeds = this.#feeds
-    const { role, resource: document } = this.#source
+    const { vault, resource: parent } = this.#source
+    const role = vault?.status.role
     const isCurrent = this.#readWith !== undefined && this.#readWith === feeds?.requests
     if (feeds?.requests !== undefined && !isCurrent && !this.#isCatchingUp) {
       this.#catchUp(feeds)
@@ -369,8 +405,8 @@ export class OpenFeed implements FeedView {
       isReady || !feeds?.vault.status.lossCount ? undefined : feeds.vault.connectionError
 
     // A newer `version` stops only the document's edits. A newer protocol closes the handle.
-    const documentError = document.error?.code === 'version-mismatch' ? undefined : document.error
-    const error = feeds?.error ?? documentError ?? outage
+    const parentError = parent.error?.code === 'version-mismatch' ? undefined : parent.error
+    const error = feeds?.error ?? parentError ?? outage
     const state = isReady ? (isCurrent ? 'online' : 'offline') : 'loading'
     const isSameError = error?.message === this.#resource.error?.message
     this.#resource.setState(state, isSameError ? this.#resource.error : error, isReady)
@@ -401,6 +437,7 @@ export class OpenFeed implements FeedView {
 
     return this.#call('post', options, async (feeds, signal) => {
       const { vault } = feeds
+      this.#source.resource.closed.throwIfAborted()
       if (vault.status.role === 'read') {
         throw refusalError('read-only')
       }
@@ -428,7 +465,7 @@ export class OpenFeed implements FeedView {
         }
       }
 
-      const { stored } = await feeds.intake.run(add)
+      const { stored } = await feeds.outbox.intake.run(add)
       return stored
     })
   }
@@ -494,7 +531,7 @@ export class OpenFeed implements FeedView {
   #call<Result>(
     what: string,
     options: CallOptions,
-    work: (feeds: DocumentFeeds, signal: AbortSignal) => Promise<Result>,
+    work: (feeds: VaultFeeds, signal: AbortSignal) => Promise<Result>,
   ): Promise<Result> {
     checkOptions(what, options, ['timeoutMs', 'signal'])
     this.#resource.client?.start()

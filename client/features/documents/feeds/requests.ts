@@ -1,4 +1,4 @@
-// The requests of feeds on one connection to a document, with their encryption. The backend uses
+// The requests of feeds on one connection to a vault, with their encryption. The backend uses
 // them too. Each throws a `SyncFailure` without a problem if it should simply be repeated.
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
@@ -7,11 +7,13 @@ import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import {
   type Author,
+  DEFAULT_PAGE_SIZE,
   FEED_PAGE,
   FEED_READ,
   FEED_WRITE,
   type FeedRead,
   type FeedWrite,
+  isSameAuthor,
   NEWEST,
   type OpenedPage,
   type OpenedPost,
@@ -43,6 +45,7 @@ const REFUSALS = {
     'Name a post that you have read from the feed.',
   ],
   expired: ['rejected', 'the post has waited for longer than posts are kept', 'Post it again.'],
+  'given-up': ['rejected', 'the post was given up elsewhere on this device', 'Post it again.'],
   'no-file': ['rejected', "the edge does not have one of the post's files", 'Post it again.'],
 } as const
 
@@ -107,6 +110,26 @@ export class FeedRequests {
     const ageMs = Math.max(0, Math.floor(wallClockMs() - createdAtMs))
 
     return this.#write({ kind: 'post', ...draft, ...content, author, ageMs })
+  }
+
+  /**
+   * Resolves to the number under which our post is stored, if it is. It follows its anchor, unless
+   * the edge has been restored since, so we also search all that is not older than the post.
+   */
+  async find({ feed, tag, anchor, createdAtMs }: Draft): Promise<number | undefined> {
+    let page = await this.read({ feed, before: NEWEST, limit: DEFAULT_PAGE_SIZE })
+    const earliestAtMs = (page.posts[0]?.postedAtMs ?? 0) - (wallClockMs() - createdAtMs)
+
+    for (;;) {
+      const { posts, hasOlder, self } = page
+      const found = posts.find((post) => post.tag === tag && isSameAuthor(post.author, self))
+      const oldest = hasOlder ? posts.at(-1) : undefined
+      if (found || !oldest || (oldest.number <= anchor && oldest.postedAtMs < earliestAtMs)) {
+        return found?.number
+      }
+
+      page = await this.read({ feed, before: oldest.number, limit: DEFAULT_PAGE_SIZE })
+    }
   }
 
   async edit(feed: string, post: OpenedPost, body: Uint8Array): Promise<void> {

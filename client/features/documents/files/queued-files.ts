@@ -106,6 +106,20 @@ function uploadError(entry: QueuedFile, cause: WaypostError): WaypostError {
   return Object.assign(new WaypostError(cause.code, problem, { cause, hint }), { attachmentId: id })
 }
 
+/** Deletes these files if they are queued, for a user who can no longer tell the edge. */
+export async function dropQueuedFiles(
+  { waypost }: FeatureHost,
+  vaultId: string,
+  ids: readonly string[],
+): Promise<void> {
+  const queue = new UploadQueue(waypost, vaultId)
+
+  for (const entry of (await queue.list()).filter(({ id }) => ids.includes(id))) {
+    await queue.evictFromCache(entry)
+    await queue.remove(entry)
+  }
+}
+
 export class QueuedFiles {
   readonly #vault: FileOwner
   readonly #queue: UploadQueue

@@ -7,7 +7,7 @@
 // this device about them. A successful sync records it by itself. We record it for a document that
 // the edge refuses for good, or the background sync would choose that document every time.
 
-import { hasErrorCode, type WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { equalBytes } from '../../../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import {
@@ -18,6 +18,7 @@ import {
   type RoundOutcome,
 } from '../../../../protocol/features/documents/background-sync.ts'
 import {
+  BOOKKEEPING_MARK,
   leaseClockMs as clockIncludingSleepMs,
   getEdges,
   wallClockMs,
@@ -146,7 +147,7 @@ async function planAndSync(vaults: OpenVaults, { isRefresh }: RoundOptions): Pro
     }
 
     // If storage has failed, further downloads could not be stored either.
-    const result = await syncListedDocument(vaults, id, items.get(id))
+    const result = await syncListedDocument(vaults, id, items.get(id) ?? {}, isDownload)
     if (isDownload && result === 'storage-failed') {
       return 'failed'
     }
@@ -194,20 +195,25 @@ function isDataSaverOn(): boolean {
 async function syncListedDocument(
   vaults: OpenVaults,
   id: string,
-  item: Partial<CatalogueItem> = {},
+  item: Partial<CatalogueItem>,
+  isDownload: boolean,
 ): Promise<SyncResult> {
   try {
     const access = await deriveAccess(vaults, id, item)
     if (access === undefined) {
       return await giveUp(vaults, id)
     }
-    const { vault } = await Replica.load(vaults, access, { schema: item.schema })
+
+    const vault = (await needsLog(vaults, id, item, isDownload))
+      ? (await Replica.load(vaults, access, { schema: item.schema })).vault
+      : await vaults.load(access)
+
+    const posts = vaults.posts?.takeUp(vault)
+    await Promise.allSettled([posts]) // A failure is thrown below, where it closes the vault.
+
     const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
     const verdict = await runSync(vaults, vault, limits, async () => {
-      if (vault.status.isSynced) {
-        await vault.runCall('sending posts', async () => vaults.posts?.send(vault))
-      }
-
+      await vault.runCall('sending posts', async () => (await posts)?.finish())
       return judgeSync(vault)
     })
 
@@ -227,6 +233,24 @@ async function syncListedDocument(
   }
 }
 
+/**
+ * A room's posts and files are sent without its log, which any writer can make large or slow. We
+ * read that only to send edits, or to refresh a document that the user has opened.
+ */
+async function needsLog(
+  { host }: OpenVaults,
+  id: string,
+  { room, schema }: Partial<CatalogueItem>,
+  isDownload: boolean,
+): Promise<boolean> {
+  if (room === undefined || (isDownload && schema !== undefined)) {
+    return true
+  }
+
+  const edits = await host.storage.list(`${FOLDERS.pending}${id}/`)
+  return edits.some(([key]) => !key.includes(BOOKKEEPING_MARK))
+}
+
 /** Resolves to undefined for a room's document to which the user can no longer get a key. */
 async function deriveAccess(
   vaults: OpenVaults,
@@ -240,9 +264,14 @@ async function deriveAccess(
   }
 
   try {
-    // The room may have another document by now.
     const access = await findRoomAccess(vaults.host, { name: room }, passwordSeed)
-    return equalBytes(access.id, id) ? access : undefined
+    if (equalBytes(access.id, id)) {
+      return access
+    }
+
+    const error = new WaypostError('deleted', `the room '${room}' has a new document`)
+    await vaults.posts?.refuse(documentId, error)
+    return undefined
   } catch (error) {
     const { code } = error as WaypostError
     if (code === 'not-allowed' || code === 'deleted') {

@@ -15,10 +15,13 @@ import { FOLDERS } from '../storage/keys.ts'
 
 /** What the catalogue says about one document. The fields are stored under these names. */
 export interface CatalogueItem extends DocumentOrigin {
-  /** The version of the application's data model with which the document was last opened. */
-  readonly schema: number
+  /**
+   * The version of the application's data model with which the document was last opened. It is
+   * missing if the user has only opened the feeds of a room.
+   */
+  readonly schema?: number
   /** The document's size when it was last opened or closed. */
-  readonly bytes: number
+  readonly bytes?: number
   readonly openedAtMs: number
   /** The days on which the document was opened, as days since 1970 in ascending order. */
   readonly days: readonly number[]

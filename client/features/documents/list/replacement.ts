@@ -88,7 +88,7 @@ function stackDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   // unopened if it was a pending share at an earlier replacement.
   const listed = [...items, ...recentlyDeleted]
     .filter(([, { room }]) => room === undefined)
-    .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
+    .map(([id, { schema = 0, isUnopened = false }]) => ({ id, schema, isUnopened }))
   const shares = [...pendingShares.keys()].map((id) => ({
     id,
     schema: 0,

@@ -157,6 +157,33 @@ it('does not repeat a post that another tab has sent under a later anchor', asyn
   expect([bob.texts.at(-1), ada.feed.count]).toEqual(['once', ANCHOR_REACH + 11])
 })
 
+it.for([0, 90])(
+  'does not repeat a post that another tab has sent after a restore, before %i others',
+  async (laterCount) => {
+    const { scene, team, log, ada, bob } = await startChat()
+    await ada.post('kept')
+    const backup = log.backUp()
+    await bob.post(...numbered(1, 30))
+    scene.wire(bob).cut()
+    await scene.team.until(() => bob.feed.state === 'offline')
+
+    const receipt = {}
+    bob.tab.start(async () => Object.assign(receipt, await bob.feed.post('once')))
+    await team.advance(1_000)
+    bob.tab.page.suspend()
+    log.restore(backup)
+
+    scene.wire(bob).mend()
+    await openChat(await scene.open('bob'))
+    await ada.expectTexts(['kept', 'once'])
+    await ada.post(...numbered(1, laterCount))
+    bob.tab.page.resume()
+    await team.advance(MINUTE)
+
+    expect([ada.feed.count, receipt]).toMatchObject([2 + laterCount, { number: 2 }])
+  },
+)
+
 it('lets a newcomer read across many changes of keys', async () => {
   const { scene, ada, bob } = await startChat()
   for (const text of numbered(1, 6)) {

@@ -1,0 +1,204 @@
+// The pending posts of one vault, on the device and in the feeds that show them. It needs no
+// connection. vault-feeds.ts sends them.
+//
+// 1. A post is stored on the device with its files, and stays until it is confirmed or refused.
+// 2. Any tab may send any stored post at any time. The edge recognises a repeat by its anchor, so
+//    tabs need a lock only to move that.
+// 3. A post that has left the storage is never sent again, because another tab may have refused it.
+
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
+import type { FeedNews, OpenedPost } from '../../../../protocol/features/documents/feeds/posts.ts'
+import { type FeatureHost, loadCode, withLock } from '../../../host/index.ts'
+import { reportUncaught } from '../local-vault.ts'
+import { FOLDERS } from '../storage/keys.ts'
+import type { Draft } from './requests.ts'
+
+/** How an open feed hears from us. */
+export interface FeedView {
+  readonly name: string
+  onNews(news: FeedNews): void
+  /** Resolves once the view shows the current pending posts, and all news so far. */
+  onOutboxChange(): Promise<void>
+  /** Resolves to true if the application has been told. */
+  onRefused(post: OpenedPost, error: WaypostError): Promise<boolean>
+}
+
+export interface Pending {
+  readonly key: string
+  readonly post: OpenedPost
+  /** As we first saw it. The storage has its current anchor. */
+  readonly draft: Draft
+  /** Set while a call of `post()` waits. It gets the post's number. */
+  caller?: PromiseWithResolvers<number> | undefined
+}
+
+export class Outbox {
+  readonly views = new Set<FeedView>()
+  /** By their keys in the storage. */
+  readonly pending = new Map<string, Pending>()
+  /** New posts pass through here, so that none overtakes one whose files are being encrypted. */
+  readonly intake = new SerialQueue()
+  /** Set once the user has lost access. It resolves when all posts have been refused. */
+  refusal: Promise<void> | undefined
+
+  readonly #host: FeatureHost
+  readonly #id: string
+  readonly #folder: string
+  readonly #storageTurns = new SerialQueue()
+  /** A board's thousand feeds share this, or a new post would wait for a read by each. */
+  #waitingLoad: Promise<void> | undefined
+
+  constructor(host: FeatureHost, id: string) {
+    this.#host = host
+    this.#id = id
+    this.#folder = `${FOLDERS.posts}${id}/`
+  }
+
+  /** The oldest comes first. */
+  get queue(): Pending[] {
+    return [...this.pending.values()].sort((a, b) => this.#orderOf(a) - this.#orderOf(b))
+  }
+
+  #orderOf(pending: Pending | undefined): number {
+    return pending ? Number.parseInt(pending.key.slice(this.#folder.length), 10) : 0
+  }
+
+  viewsOf(feed: string | undefined): FeedView[] {
+    return [...this.views].filter(({ name }) => name === feed)
+  }
+
+  // ---- storing ----------------------------------------------------------------------------------
+
+  /** Takes up the posts that other tabs, or earlier visits, have stored. */
+  load(): Promise<void> {
+    this.#waitingLoad ??= this.#storageTurns.run(async () => {
+      this.#waitingLoad = undefined
+
+      for (const [key, bytes] of await this.#host.storage.list(this.#folder)) {
+        if (!this.pending.has(key)) {
+          this.#remember(key, decodeCbor(bytes)[0] as Draft)
+        }
+      }
+    })
+
+    return this.#waitingLoad
+  }
+
+  /** Shows the post at once. If it cannot be stored, it is reported as refused. */
+  add(draft: Draft, onFailure: (pending: Pending) => void): Pending {
+    // The time orders the posts of different tabs, but the clock may have been set back.
+    const order = Math.max(Math.floor(draft.createdAtMs), this.#orderOf(this.queue.at(-1)) + 1)
+    const pending = this.#remember(`${this.#folder}${order}/${draft.tag}`, draft)
+
+    void this.#storageTurns.run(() =>
+      this.#save(pending.key, draft).catch((error) => {
+        void this.#report(pending, error)
+        onFailure(pending)
+      }),
+    )
+
+    return pending
+  }
+
+  /** Resolves to undefined if another tab has sent the post, or has given it up. */
+  readDraft({ key }: Pending): Promise<Draft | undefined> {
+    return this.#storageTurns.run(() => this.#read(key))
+  }
+
+  /** All tabs must agree on the next anchor, so this does nothing if another has moved it first. */
+  moveAnchor({ key }: Pending, from: number, to: number): Promise<void> {
+    return withLock(this.#host.storage, this.#folder, async () => {
+      const stored = await this.#read(key)
+      if (stored?.anchor === from) {
+        await this.#save(key, { ...stored, anchor: to })
+      }
+    })
+  }
+
+  async #read(key: string): Promise<Draft | undefined> {
+    const bytes = await this.#host.storage.get(key)
+    return bytes && (decodeCbor(bytes)[0] as Draft)
+  }
+
+  #save(key: string, draft: Draft | undefined): Promise<void> {
+    return this.#host.storage.commit(new Map([[key, draft && encodeCbor([draft], 'post')]]))
+  }
+
+  #remember(key: string, draft: Draft): Pending {
+    const { id, userId = '' } = this.#host.waypost
+    const times = { postedAtMs: draft.createdAtMs, editedAtMs: 0 }
+    const pending = { key, draft, post: { ...draft, ...times, author: { id, userId }, number: 0 } }
+
+    this.pending.set(key, pending)
+    void this.#notify(draft.feed)
+    return pending
+  }
+
+  #notify(feed: string): Promise<unknown> {
+    return Promise.all(this.viewsOf(feed).map((view) => view.onOutboxChange()))
+  }
+
+  // ---- the end of a post ------------------------------------------------------------------------
+
+  async confirm(pending: Pending, number: number): Promise<void> {
+    await this.#storageTurns.run(() => this.#save(pending.key, undefined))
+
+    this.pending.delete(pending.key)
+    await this.#notify(pending.draft.feed)
+    pending.caller?.resolve(number)
+  }
+
+  /** The post is deleted first, so that one which is reported as refused is never published. */
+  async refuse(pending: Pending, error: WaypostError): Promise<void> {
+    const erase = () => this.#save(pending.key, undefined)
+
+    // Without the lock, a tab that is moving the anchor could store the post again.
+    await this.#storageTurns.run(() => withLock(this.#host.storage, this.#folder, erase))
+    await this.#report(pending, error)
+  }
+
+  /** Call this when the user has lost access. It never rejects. */
+  refuseAll(error: WaypostError): Promise<void> {
+    const refuseEach = async () => {
+      await this.intake.settled()
+      await this.load()
+      const fileIds = this.queue.flatMap(({ draft }) => draft.fileIds)
+
+      for (const pending of this.queue) {
+        await this.refuse(pending, error)
+      }
+
+      await this.dropFiles(fileIds)
+    }
+
+    this.refusal ??= refuseEach().catch(this.#host.report.failure('giving up posts'))
+    return this.refusal
+  }
+
+  /** Deletes files that still wait on this device, without telling the edge. */
+  async dropFiles(ids: readonly string[]): Promise<void> {
+    if (ids.length > 0) {
+      const { dropQueuedFiles } = await loadCode(() => import('../files/queued-files.ts'))
+      await dropQueuedFiles(this.#host, this.#id, ids)
+    }
+  }
+
+  /** Tells the call of `post()` and the post's feeds. If nobody listens, it is an uncaught error. */
+  async #report({ key, caller, draft, post }: Pending, error: WaypostError): Promise<void> {
+    if (!this.pending.delete(key)) {
+      return
+    }
+
+    void this.#notify(draft.feed).then(() => caller?.reject(error))
+    const told = await Promise.all(
+      this.viewsOf(draft.feed).map((view) => view.onRefused(post, error)),
+    )
+
+    if (caller === undefined && !told.includes(true)) {
+      const problem = `a pending post in the feed '${draft.feed}' was refused: ${error.message}`
+      reportUncaught(new WaypostError(error.code, problem, { cause: error, hint: error.hint }))
+    }
+  }
+}
