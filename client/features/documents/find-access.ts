@@ -9,9 +9,9 @@ import {
   type FoundDocument,
   findRoom,
   hasErased,
-} from './access.ts'
-import type { DocumentTarget } from './document-url.ts'
-import { FOLDERS } from './storage/keys.ts'
+} from './vault/access.ts'
+import type { DocumentTarget } from './vault/document-url.ts'
+import { FOLDERS } from './vault/storage-keys.ts'
 
 /** Only a room without a password, or an inherited name, may need the edge. */
 export async function findAccess(

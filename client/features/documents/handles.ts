@@ -36,10 +36,10 @@ import {
   getApplicationDocuments,
   loadEngine,
 } from './application-document.ts'
-import { type DocumentTarget, formatUrl, parseId, parseTarget } from './document-url.ts'
 import type { MemberList } from './members/member-list.ts'
 import { PRESENCE_EVENTS } from './peers/presence.ts'
-import { preload, sourcesByHandle } from './vault-source.ts'
+import { type DocumentTarget, formatUrl, parseId, parseTarget } from './vault/document-url.ts'
+import { preload, sourcesByHandle } from './vault/vault-source.ts'
 import { Doc } from './yjs.ts'
 
 type Lifetime = OpenHandle<PrivateDocumentEvents>

@@ -13,9 +13,9 @@ import { problemError } from '../../../protocol/features/documents/problems.ts'
 import type { ContentView, Place } from '../../../protocol/features/documents/sync-types.ts'
 import { BOOKKEEPING_MARK } from '../../host/index.ts'
 import type { Role } from './api.ts'
-import { LocalVault, reportUncaught, type VaultStore } from './local-vault.ts'
-import { FOLDERS } from './storage/keys.ts'
 import { type StoredContent, StoredCopy } from './storage/stored-copy.ts'
+import { LocalVault, reportUncaught, type VaultStore } from './vault/local-vault.ts'
+import { FOLDERS } from './vault/storage-keys.ts'
 import { Doc, DocBinding, encodeStateAsUpdate, hasContent, onNextEdit } from './yjs.ts'
 
 const TAB_ID_BYTES = 9

@@ -3,18 +3,18 @@
 // members, the catalogue with the background sync, the queue of files, and versions.
 
 import type { FeatureHost } from '../../host/index.ts'
-import type { FoundDocument } from './access.ts'
-import type { DocumentTarget } from './document-url.ts'
 import { findAccess } from './find-access.ts'
 import type { LocalDocument } from './local-document.ts'
-import type { OpenVaults } from './open-vaults.ts'
 import { PeerSync } from './peers/peer-sync.ts'
 import type { DocumentPresence } from './peers/presence.ts'
 import { Replica } from './replica.ts'
+import type { FoundDocument } from './vault/access.ts'
+import type { DocumentTarget } from './vault/document-url.ts'
+import type { OpenVaults } from './vault/open-vaults.ts'
 import { applyAsEdit, buildUpdate, type Doc, hasContent, onNextEdit } from './yjs.ts'
 
 export { findAccess } from './find-access.ts'
-export { getOpenVaults } from './open-vaults.ts'
+export { getOpenVaults } from './vault/open-vaults.ts'
 
 /** The options of a document that matter for opening its replica. */
 export interface OpenSettings {

@@ -11,15 +11,15 @@ import type { LogPage } from '../../../protocol/features/documents/frames.ts'
 import { SyncFailure } from '../../../protocol/features/documents/problems.ts'
 import type { LogRow, SyncStatus } from '../../../protocol/features/documents/sync-types.ts'
 import { type CallOptions, type FeatureHost, loadCode, nowMs } from '../../host/index.ts'
-import type { DocumentAccess } from './access.ts'
 import { LocalDocument } from './local-document.ts'
-import type { VaultStore } from './local-vault.ts'
-import { Membership } from './members/membership.ts'
 import { LiveFrames } from './peers/live-frames.ts'
 import { DocumentPresence } from './peers/presence.ts'
 import { Coverage } from './storage/coverage.ts'
 import { mergeOldest, readStoredContent } from './storage/stored-copy.ts'
-import { type LogJobs, type LogReader, Vault, type VaultParts } from './vault.ts'
+import type { DocumentAccess } from './vault/access.ts'
+import type { VaultStore } from './vault/local-vault.ts'
+import { Membership } from './vault/membership.ts'
+import { type LogJobs, type LogReader, Vault, type VaultParts } from './vault/vault.ts'
 import { type Doc, isWellFormed, mergeLog, wouldDamageDoc } from './yjs.ts'
 
 /** How long closing waits for the edge to store edits that are safe on this device. */
@@ -117,7 +117,7 @@ export class Replica implements LogReader {
 
   /** Resolves to the builder of ACL entries, which a room's document never needs. */
   readonly loadAclChanges = lazy(async () => {
-    const { AclChanges } = await loadCode(() => import('./members/acl-changes.ts'))
+    const { AclChanges } = await loadCode(() => import('./vault/acl-changes.ts'))
     const { copy } = this.content
 
     // A removal does not retain entries that would damage a Y.Doc, so that new devices ignore them.

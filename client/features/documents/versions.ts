@@ -5,8 +5,8 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { problemError, SyncFailure } from '../../../protocol/features/documents/problems.ts'
 import type { CallOptions } from '../../host/index.ts'
 import type { DocumentVersion } from './api.ts'
-import { readVersion } from './log/read-version.ts'
 import type { Replica } from './replica.ts'
+import { readVersion } from './vault/read-version.ts'
 import { applyAsEdit, Doc, replayIntoDoc, restoringUpdate } from './yjs.ts'
 
 /** Resolves to the newest version that the edge had stored by this date. */

@@ -1,6 +1,6 @@
 // Decides everything about an open document's exchange with the edge: when to connect, which key to
 // present, how to read the log, what to append and when, whether to compact, and whether this
-// client may write at all. client/features/documents/vault.ts is its host. README.md defines the
+// client may write at all. client/features/documents/vault/vault.ts is its host. README.md defines the
 // terms.
 //
 // Verifying, decrypting and requests take time, so the machine hands them to its host as *jobs*. A

@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { parseUrl } from '../../../client/features/documents/document-url.ts'
+import { parseUrl } from '../../../client/features/documents/vault/document-url.ts'
 import { Reader } from '../../../protocol/core/base/formats/bytes.ts'
 import { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
 import {
@@ -114,7 +114,7 @@ export const decoders: Decoders = {
   'protocol/features/documents/feeds/notices.ts': { notices: ofCodec(NOTICES) },
   'protocol/features/documents/acl.ts': { acl: aclAfter },
   'protocol/features/documents/shares.ts': { share: ofCodec(SHARE) },
-  'client/features/documents/document-url.ts': {
+  'client/features/documents/vault/document-url.ts': {
     parseUrl: rejectingWith(
       (error) => error.message.includes('URL is incomplete'),
       ofText(parseUrl),

@@ -4,8 +4,11 @@ import { expect } from 'vitest'
 import {
   type DocumentAccess,
   deriveMemberAccess,
-} from '../../../client/features/documents/access.ts'
-import { type DocumentUrl, parseUrl } from '../../../client/features/documents/document-url.ts'
+} from '../../../client/features/documents/vault/access.ts'
+import {
+  type DocumentUrl,
+  parseUrl,
+} from '../../../client/features/documents/vault/document-url.ts'
 import { getFeatureHost } from '../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'

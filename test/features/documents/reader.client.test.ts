@@ -11,8 +11,8 @@ import {
   openPrivateDocument,
   type SharedDocument,
 } from '../../../client/features/documents/index.ts'
-import { getOpenVaults } from '../../../client/features/documents/open-vaults.ts'
 import { Replica } from '../../../client/features/documents/replica.ts'
+import { getOpenVaults } from '../../../client/features/documents/vault/open-vaults.ts'
 import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'

@@ -109,6 +109,26 @@ const CAUGHT: readonly Case[] = [
     files: { 'client/helpers.ts': `let a` },
   },
   {
+    rule: 'vault',
+    what: 'the vault importing Yjs',
+    files: { 'client/features/documents/vault/a.ts': `import '../yjs.ts'` },
+  },
+  {
+    rule: 'vault',
+    what: 'a feed importing a file that may load Yjs',
+    files: { 'client/features/documents/feeds/a.ts': `import '../handles.ts'` },
+  },
+  {
+    rule: 'vault',
+    what: 'the vault loading the background sync at once',
+    files: { 'client/features/documents/vault/a.ts': `import '../list/background-sync.ts'` },
+  },
+  {
+    rule: 'vault',
+    what: 'the content importing a feed',
+    files: { 'client/features/documents/a.ts': `import './feeds/outbox.ts'` },
+  },
+  {
     rule: 'imports',
     what: 'protocol importing the client',
     files: { 'protocol/a.ts': `import { b } from '../client/b.ts'` },
@@ -413,6 +433,11 @@ const PASSED: readonly Case[] = [
     rule: 'client-top',
     what: 'an entry point',
     files: { 'client/mail.ts': `let a` },
+  },
+  {
+    rule: 'vault',
+    what: 'a feed importing the vault',
+    files: { 'client/features/documents/feeds/a.ts': `import '../vault/vault.ts'` },
   },
   {
     rule: 'imports',

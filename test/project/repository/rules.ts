@@ -167,17 +167,8 @@ export const imports: Rule = (sources) =>
  */
 const PUBLIC_ENTRY = 'index.ts'
 
-/** The backend builds its own client of a log from these parts, none of which needs a replica. */
-const DOCUMENTS_FOR_SERVER = [
-  'access.ts',
-  'feeds/requests.ts',
-  'log/connection.ts',
-  'log/read-version.ts',
-  'members/membership.ts',
-  'members/acl-changes.ts',
-  'storage/keys.ts',
-  'yjs.ts',
-]
+/** The backend reads a room's log through a vault. It needs no replica. */
+const DOCUMENTS_FOR_SERVER = /^(?:vault\/|feeds\/requests\.ts$|yjs\.ts$)/
 
 /**
  * The base may not import any feature. The dashboard may import a feature's protocol, but only from
@@ -232,7 +223,7 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  if (from.part === 'server' && to.part === 'documents' && DOCUMENTS_FOR_SERVER.includes(to.rest)) {
+  if (from.part === 'server' && to.part === 'documents' && DOCUMENTS_FOR_SERVER.test(to.rest)) {
     return undefined
   }
 
@@ -387,6 +378,41 @@ export const clientLayers: Rule = (sources) =>
         return isAbove ? [violation(source.path, line, `imports ${target}, which is above it`)] : []
       })
     })
+
+const DOCUMENTS = 'client/features/documents/'
+
+/** The two ways up from the vault and the feeds. Neither loads anything with the page. */
+const BACKGROUND_SYNC = `${DOCUMENTS}list/background-sync.ts`
+const DOCUMENT_TYPES = `${DOCUMENTS}api.ts`
+
+/**
+ * The content of documents and the feeds both stand on the vault, and do not know each other. So
+ * neither the vault nor the feeds load Yjs, not even through another file.
+ */
+export const vault: Rule = (sources) =>
+  sources.flatMap((source) =>
+    importsOf(source).flatMap(({ specifier, line, isStatic, isTypeOnly }) => {
+      const target = targetOf(source, specifier) ?? ''
+      const [from, to] = [documentPartOf(source.path), documentPartOf(target)]
+
+      const isDownwards = from === undefined || to === undefined || to === from || to === 'vault'
+      const isLazySync = target === BACKGROUND_SYNC && !isStatic && !isTypeOnly
+      const isPublicType = target === DOCUMENT_TYPES && from === 'feeds' && isTypeOnly
+      if (isDownwards || isLazySync || isPublicType) {
+        return []
+      }
+
+      return [violation(source.path, line, `the ${from} may not import ${target}`)]
+    }),
+  )
+
+function documentPartOf(path: string): string | undefined {
+  if (!path.startsWith(DOCUMENTS)) {
+    return undefined
+  }
+
+  return /^(vault|feeds)\//.exec(path.slice(DOCUMENTS.length))?.[1] ?? 'content'
+}
 
 /** The top of client/ holds only the package's entry points. */
 export const clientTop: Rule = (sources) =>
@@ -755,6 +781,7 @@ export const RULES: Readonly<Record<string, Rule>> = {
   'core-entry': coreEntry,
   'client-layers': clientLayers,
   'client-top': clientTop,
+  vault,
   'core-tests': coreTests,
   contract,
   cycles,

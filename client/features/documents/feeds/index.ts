@@ -15,8 +15,8 @@ import {
   shareResource,
 } from '../../../host/index.ts'
 import type { SharedDocument } from '../api.ts'
-import { reportUncaught } from '../local-vault.ts'
-import { sourcesByHandle } from '../vault-source.ts'
+import { reportUncaught } from '../vault/local-vault.ts'
+import { sourcesByHandle } from '../vault/vault-source.ts'
 import type { Feed, FeedEvents, FeedOptions, PostOptions } from './api.ts'
 import { OpenFeed } from './open-feed.ts'
 import { openRoomVault } from './room-vault.ts'

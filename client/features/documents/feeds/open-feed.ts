@@ -42,9 +42,9 @@ import {
   within,
 } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import { reportUncaught } from '../local-vault.ts'
-import { FOLDERS } from '../storage/keys.ts'
-import type { VaultSource } from '../vault-source.ts'
+import { reportUncaught } from '../vault/local-vault.ts'
+import { FOLDERS } from '../vault/storage-keys.ts'
+import type { VaultSource } from '../vault/vault-source.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
 import { type FeedView, Outbox } from './outbox.ts'
 import { createDraft, type FeedRequests, refusalError } from './requests.ts'

@@ -11,8 +11,8 @@ import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/c
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import type { FeedNews, OpenedPost } from '../../../../protocol/features/documents/feeds/posts.ts'
 import { type FeatureHost, loadCode, withLock } from '../../../host/index.ts'
-import { reportUncaught } from '../local-vault.ts'
-import { FOLDERS } from '../storage/keys.ts'
+import { reportUncaught } from '../vault/local-vault.ts'
+import { FOLDERS } from '../vault/storage-keys.ts'
 import type { Draft } from './requests.ts'
 
 /** How an open feed hears from us. */
@@ -180,7 +180,7 @@ export class Outbox {
   /** Deletes files that still wait on this device, without telling the edge. */
   async dropFiles(ids: readonly string[]): Promise<void> {
     if (ids.length > 0) {
-      const { dropQueuedFiles } = await loadCode(() => import('../files/queued-files.ts'))
+      const { dropQueuedFiles } = await loadCode(() => import('../vault/queued-files.ts'))
       await dropQueuedFiles(this.#host, this.#id, ids)
     }
   }

@@ -26,8 +26,8 @@ import {
 import { documentFrame } from '../../../../protocol/features/documents/frames.ts'
 import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import { wallClockMs } from '../../../host/index.ts'
-import type { LogConnection } from '../log/connection.ts'
-import type { Membership } from '../members/membership.ts'
+import type { LogConnection } from '../vault/connection.ts'
+import type { Membership } from '../vault/membership.ts'
 
 /** Further pages wait, because the edge closes a socket that leaves too many bytes unread. */
 const PAGES_IN_FLIGHT = 4

@@ -15,11 +15,11 @@ import {
   shareResource,
   type Waypost,
 } from '../../../host/index.ts'
-import type { DocumentTarget } from '../document-url.ts'
-import type { Vault } from '../vault.ts'
-import { preload, type VaultSource } from '../vault-source.ts'
+import type { DocumentTarget } from '../vault/document-url.ts'
+import type { Vault } from '../vault/vault.ts'
+import { preload, type VaultSource } from '../vault/vault-source.ts'
 
-export const loadVaultCode = /* @__PURE__ */ preload(() => import('../open-vaults.ts'))
+export const loadVaultCode = /* @__PURE__ */ preload(() => import('../vault/open-vaults.ts'))
 
 /** The caller must close the handle, unless that closes first, as it does with the room. */
 export function openRoomVault(room: Room<object>): { source: VaultSource; parent: OpenHandle } {

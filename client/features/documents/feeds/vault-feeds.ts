@@ -20,9 +20,9 @@ import {
 import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import { documentIdInKey, extendCore, oncePer } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import type { OpenVaults } from '../open-vaults.ts'
-import { FOLDERS } from '../storage/keys.ts'
-import type { Vault } from '../vault.ts'
+import type { OpenVaults } from '../vault/open-vaults.ts'
+import { FOLDERS } from '../vault/storage-keys.ts'
+import type { Vault } from '../vault/vault.ts'
 import { Outbox, type Pending } from './outbox.ts'
 import { type Draft, FeedRequests, refusalError } from './requests.ts'
 

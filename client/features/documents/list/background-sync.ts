@@ -23,20 +23,20 @@ import {
   getEdges,
   wallClockMs,
 } from '../../../host/index.ts'
+import { Replica } from '../replica.ts'
 import {
   type DocumentAccess,
   type DocumentOrigin,
   deriveMemberAccess,
   findRoomAccess,
-} from '../access.ts'
-import { parseId } from '../document-url.ts'
-import type { OpenVaults } from '../open-vaults.ts'
-import { Replica } from '../replica.ts'
-import { FOLDERS } from '../storage/keys.ts'
-import { withTabLock } from '../storage/with-tab-lock.ts'
-import type { Vault } from '../vault.ts'
+} from '../vault/access.ts'
+import { parseId } from '../vault/document-url.ts'
+import type { CatalogueItem } from '../vault/notes.ts'
+import type { OpenVaults } from '../vault/open-vaults.ts'
+import { FOLDERS } from '../vault/storage-keys.ts'
+import type { Vault } from '../vault/vault.ts'
+import { withTabLock } from '../vault/with-tab-lock.ts'
 import { runSync, syncCatalogue } from './catalogue.ts'
-import type { CatalogueItem } from './notes.ts'
 
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */
 const TIMER_MAX_MS = 300_000

@@ -30,13 +30,13 @@ import {
 import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
 import { getReplacement, loadCode, wallClockMs } from '../../../host/index.ts'
 import { deriveSealingKeyPair, requestDirectory } from '../../users/index.ts'
-import { type DocumentOrigin, derivePrivateAccess, hasCopy } from '../access.ts'
-import type { OpenVaults } from '../open-vaults.ts'
 import { Replica } from '../replica.ts'
-import { FOLDERS } from '../storage/keys.ts'
-import type { Vault } from '../vault.ts'
+import { type DocumentOrigin, derivePrivateAccess, hasCopy } from '../vault/access.ts'
+import type { CatalogueItem, CatalogueNote } from '../vault/notes.ts'
+import type { OpenVaults } from '../vault/open-vaults.ts'
+import { FOLDERS } from '../vault/storage-keys.ts'
+import type { Vault } from '../vault/vault.ts'
 import type { Doc, YMap } from '../yjs.ts'
-import type { CatalogueItem, CatalogueNote } from './notes.ts'
 
 /** Where the decrypted shares and the notices of posts are stored, to be listed offline too. */
 const SHARES_KEY = 'shares'

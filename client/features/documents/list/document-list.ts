@@ -18,15 +18,16 @@ import {
   wallClockMs,
   within,
 } from '../../../host/index.ts'
-import type { DocumentAccess } from '../access.ts'
 import type { ListedDocument, ListListener, ListOptions } from '../api.ts'
-import { formatUrl, parseId, parseTarget, parseUrl } from '../document-url.ts'
 import { findAccess } from '../find-access.ts'
-import { reportUncaught } from '../local-vault.ts'
-import type { Membership } from '../members/membership.ts'
 import { Sharing } from '../members/sharing.ts'
-import { getOpenVaults, type OpenVaults } from '../open-vaults.ts'
 import { Replica } from '../replica.ts'
+import type { DocumentAccess } from '../vault/access.ts'
+import { formatUrl, parseId, parseTarget, parseUrl } from '../vault/document-url.ts'
+import { reportUncaught } from '../vault/local-vault.ts'
+import type { Membership } from '../vault/membership.ts'
+import type { CatalogueItem } from '../vault/notes.ts'
+import { getOpenVaults, type OpenVaults } from '../vault/open-vaults.ts'
 import {
   Catalogue,
   type CatalogueContents,
@@ -36,7 +37,6 @@ import {
   readStoredCatalogue,
   syncCatalogue,
 } from './catalogue.ts'
-import type { CatalogueItem } from './notes.ts'
 
 /** How long `listDocuments` waits for changes to the list from the identity's other devices. */
 const LIST_WAIT_MS = 3_000

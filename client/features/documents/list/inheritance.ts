@@ -12,11 +12,11 @@ import {
 } from '../../../../protocol/features/documents/crypto/document-id.ts'
 import { type FeatureHost, getReplacement, type Identity } from '../../../host/index.ts'
 import { getUsers } from '../../users/index.ts'
-import { type DocumentAccess, deriveMemberAccess, deriveMemberKeys } from '../access.ts'
-import { parseId } from '../document-url.ts'
-import { getOpenVaults, type OpenVaults } from '../open-vaults.ts'
 import { Replica } from '../replica.ts'
-import { FOLDERS, MARK } from '../storage/keys.ts'
+import { type DocumentAccess, deriveMemberAccess, deriveMemberKeys } from '../vault/access.ts'
+import { parseId } from '../vault/document-url.ts'
+import { getOpenVaults, type OpenVaults } from '../vault/open-vaults.ts'
+import { FOLDERS, MARK } from '../vault/storage-keys.ts'
 import type { Doc } from '../yjs.ts'
 import {
   type CatalogueContents,

@@ -20,11 +20,11 @@ import {
   TIMER_MAX_MS,
 } from '../../../host/index.ts'
 import type { DocumentMember, DocumentMembers, PrivateDocumentEvents, Role } from '../api.ts'
-import { formatUrl, parseUrl } from '../document-url.ts'
-import type { OpenVaults } from '../open-vaults.ts'
 import type { Replica } from '../replica.ts'
-import type { Vault } from '../vault.ts'
-import type { AclChanges } from './acl-changes.ts'
+import type { AclChanges } from '../vault/acl-changes.ts'
+import { formatUrl, parseUrl } from '../vault/document-url.ts'
+import type { OpenVaults } from '../vault/open-vaults.ts'
+import type { Vault } from '../vault/vault.ts'
 
 const INVITATION_SEED_BYTES = 32
 

@@ -20,7 +20,7 @@ import {
   type Users,
 } from '../../users/index.ts'
 import { deleteShare, listedName, syncCatalogue } from '../list/catalogue.ts'
-import type { OpenVaults } from '../open-vaults.ts'
+import type { OpenVaults } from '../vault/open-vaults.ts'
 
 /** How long we wait for the catalogue to sync, before we use this device's copy of it. */
 const NAME_WAIT_MS = 3_000

@@ -16,7 +16,7 @@ import {
   setAlarm,
 } from '../../../host/index.ts'
 import { openHolder } from '../../connections/index.ts'
-import type { Vault } from '../vault.ts'
+import type { Vault } from '../vault/vault.ts'
 
 /** A joining peer connects to this many members, which forward its updates to the others. */
 const LINKS_MAX = 3

@@ -31,9 +31,9 @@ import {
   setAlarm,
 } from '../../../host/index.ts'
 import type { LocalDocument } from '../local-document.ts'
-import { reportUncaught } from '../local-vault.ts'
 import { mergeOldest } from '../storage/stored-copy.ts'
-import type { Vault } from '../vault.ts'
+import { reportUncaught } from '../vault/local-vault.ts'
+import type { Vault } from '../vault/vault.ts'
 import { isWellFormed, mergeInHalves } from '../yjs.ts'
 import type { DocumentPresence } from './presence.ts'
 

@@ -47,7 +47,7 @@ import {
   wallClockMs,
 } from '../../../host/index.ts'
 import type { Role } from '../api.ts'
-import type { Vault } from '../vault.ts'
+import type { Vault } from '../vault/vault.ts'
 import { decodeStateVector, EMPTY_UPDATE, encodeStateAsUpdate, encodeStateVector } from '../yjs.ts'
 import type { DirectPeers, LiveFrames, UpdateSource } from './live-frames.ts'
 

@@ -25,10 +25,10 @@ import {
   readStoredVault,
   type StoredVault,
   type VaultStore,
-} from '../local-vault.ts'
+} from '../vault/local-vault.ts'
+import { FOLDERS } from '../vault/storage-keys.ts'
 import { findHarmfulUpdates, mergeInHalves } from '../yjs.ts'
 import { Coverage } from './coverage.ts'
-import { FOLDERS } from './keys.ts'
 
 /**
  * Every keystroke adds a pending update. We merge the small ones this often, so that a document

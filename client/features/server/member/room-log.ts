@@ -52,23 +52,23 @@ import {
   type Waypost,
   within,
 } from '../../../host/index.ts'
+import { FeedRequests } from '../../documents/feeds/requests.ts'
 import {
   type DocumentAccess,
   derivePrivateAccess,
   getDocumentEdge,
   hasCopy,
-} from '../../documents/access.ts'
-import { FeedRequests } from '../../documents/feeds/requests.ts'
+} from '../../documents/vault/access.ts'
+import { AclChanges } from '../../documents/vault/acl-changes.ts'
 import {
   type LogConnection,
   type LogSocket,
   openLogSocket,
   type Upload,
-} from '../../documents/log/connection.ts'
-import { readVersion } from '../../documents/log/read-version.ts'
-import { AclChanges } from '../../documents/members/acl-changes.ts'
-import { Membership } from '../../documents/members/membership.ts'
-import { FOLDERS } from '../../documents/storage/keys.ts'
+} from '../../documents/vault/connection.ts'
+import { Membership } from '../../documents/vault/membership.ts'
+import { readVersion } from '../../documents/vault/read-version.ts'
+import { FOLDERS } from '../../documents/vault/storage-keys.ts'
 import { mergeInHalves } from '../../documents/yjs.ts'
 
 /** The pause before a call starts over. It doubles each time. */

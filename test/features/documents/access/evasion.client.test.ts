@@ -1,16 +1,16 @@
 // Tests members who try to evade their removal or demotion, and strangers who try to block a user,
 // with a real closed edge.
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import type { DocumentAccess } from '../../../../client/features/documents/access.ts'
 import {
   listDocuments,
   openPrivateDocument,
   type PrivateDocument,
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-import { LogConnection } from '../../../../client/features/documents/log/connection.ts'
-import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
 import { Replica } from '../../../../client/features/documents/replica.ts'
+import type { DocumentAccess } from '../../../../client/features/documents/vault/access.ts'
+import { LogConnection } from '../../../../client/features/documents/vault/connection.ts'
+import { getOpenVaults } from '../../../../client/features/documents/vault/open-vaults.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { replaceIdentity } from '../../../../client/users.ts'

@@ -11,7 +11,7 @@ import {
   watchDocuments,
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
+import { getOpenVaults } from '../../../../client/features/documents/vault/open-vaults.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'

@@ -2,10 +2,10 @@
 // rules between peers.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { derivePrivateAccess } from '../../../../client/features/documents/access.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
-import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
 import { Replica } from '../../../../client/features/documents/replica.ts'
+import { derivePrivateAccess } from '../../../../client/features/documents/vault/access.ts'
+import { getOpenVaults } from '../../../../client/features/documents/vault/open-vaults.ts'
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'

@@ -2,8 +2,8 @@
 // correctly.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { parseUrl } from '../../../../client/features/documents/document-url.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
+import { parseUrl } from '../../../../client/features/documents/vault/document-url.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'

@@ -14,7 +14,7 @@ import {
   type SharedDocument,
 } from '../../../../client/features/documents/index.ts'
 import { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-import { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
+import { getOpenVaults } from '../../../../client/features/documents/vault/open-vaults.ts'
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { tryDecode } from '../../../../protocol/core/wire/frames.ts'

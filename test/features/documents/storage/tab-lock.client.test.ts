@@ -5,7 +5,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { expect, it, vi } from 'vitest'
 import { openPersistentIdentity } from '../../../../client/core/identity/identity-manager.ts'
 import { TabLock } from '../../../../client/core/identity/tab-lock.ts'
-import { withTabLock } from '../../../../client/features/documents/storage/with-tab-lock.ts'
+import { withTabLock } from '../../../../client/features/documents/vault/with-tab-lock.ts'
 import type { FeatureHost } from '../../../../client/host/index.ts'
 import { directory } from '../../../core/identity/identity-directory.ts'
 

@@ -1,8 +1,11 @@
 // Tests joining a document, refused and discarded edits, and deletion.
 
 import { beforeEach, expect, it } from 'vitest'
-import { type DocumentUrl, parseUrl } from '../../../../client/features/documents/document-url.ts'
 import type { Role } from '../../../../client/features/documents/index.ts'
+import {
+  type DocumentUrl,
+  parseUrl,
+} from '../../../../client/features/documents/vault/document-url.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import {
   type DocumentCopy,

@@ -7,12 +7,6 @@ export { attachments } from '../../../../client/attachments.ts'
 export { createIdentitySecret, createToken } from '../../../../client/core/login/create-token.ts'
 export { BlockFetcher } from '../../../../client/dht/content/block-fetcher.ts'
 export { downloadWhenAvailable } from '../../../../client/features/attachments/index.ts'
-export {
-  deriveMemberAccess,
-  deriveMemberKeys,
-  derivePrivateAccess,
-} from '../../../../client/features/documents/access.ts'
-export { formatUrl, parseId, parseUrl } from '../../../../client/features/documents/document-url.ts'
 export { openFeed } from '../../../../client/features/documents/feeds/index.ts'
 export {
   dismissDocument,
@@ -25,8 +19,18 @@ export {
   watchDocuments,
 } from '../../../../client/features/documents/index.ts'
 export { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
-export { getOpenVaults } from '../../../../client/features/documents/open-vaults.ts'
 export { Replica } from '../../../../client/features/documents/replica.ts'
+export {
+  deriveMemberAccess,
+  deriveMemberKeys,
+  derivePrivateAccess,
+} from '../../../../client/features/documents/vault/access.ts'
+export {
+  formatUrl,
+  parseId,
+  parseUrl,
+} from '../../../../client/features/documents/vault/document-url.ts'
+export { getOpenVaults } from '../../../../client/features/documents/vault/open-vaults.ts'
 export { createBackend } from '../../../../client/features/server/index.ts'
 export { openTopic } from '../../../../client/features/topics/index.ts'
 export { runReplacement } from '../../../../client/features/users/api.ts'

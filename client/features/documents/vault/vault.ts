@@ -5,12 +5,12 @@
 // It never looks into the log. Whoever wants that passes a *reader*, which does the log's jobs.
 // A vault without one skips the log, so the edge sends it nothing that a writer has put there.
 
-import { asLimitError, WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lazy, orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { encodeLogEntry } from '../../../protocol/features/documents/entry.ts'
-import type { DocumentFrame } from '../../../protocol/features/documents/frames.ts'
-import { SyncMachine } from '../../../protocol/features/documents/sync-machine.ts'
+import { asLimitError, WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { lazy, orAborted, withDeadline } from '../../../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
+import { encodeLogEntry } from '../../../../protocol/features/documents/entry.ts'
+import type { DocumentFrame } from '../../../../protocol/features/documents/frames.ts'
+import { SyncMachine } from '../../../../protocol/features/documents/sync-machine.ts'
 import type {
   AclCall,
   ContentView,
@@ -21,7 +21,7 @@ import type {
   SyncInput,
   SyncJobs,
   SyncStatus,
-} from '../../../protocol/features/documents/sync-types.ts'
+} from '../../../../protocol/features/documents/sync-types.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -30,12 +30,12 @@ import {
   loadCode,
   MachineRunner,
   within,
-} from '../../host/index.ts'
+} from '../../../host/index.ts'
 import { type DocumentAccess, getDocumentEdge } from './access.ts'
-import type { QueuedFiles } from './files/queued-files.ts'
+import { type LogConnection, type LogSocket, openLogSocket } from './connection.ts'
 import { type LocalVault, reportUncaught } from './local-vault.ts'
-import { type LogConnection, type LogSocket, openLogSocket } from './log/connection.ts'
-import type { Membership } from './members/membership.ts'
+import type { Membership } from './membership.ts'
+import type { QueuedFiles } from './queued-files.ts'
 
 /** How long closing waits for the device's storage, which may hang. */
 const CLOSE_WAIT_MS = 9_000
@@ -190,7 +190,7 @@ export class Vault {
   }
 
   readonly loadFiles = lazy(async (): Promise<QueuedFiles> => {
-    const { QueuedFiles } = await loadCode(() => import('./files/queued-files.ts'))
+    const { QueuedFiles } = await loadCode(() => import('./queued-files.ts'))
     this.files = new QueuedFiles(this)
 
     return this.files

@@ -4,28 +4,28 @@
 // a room all derive the same keys, from the room's password or from a seed that the application's
 // server grants to each role.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { unlessThrown } from '../../../protocol/core/base/formats/parsing.ts'
-import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { parseEdgeError, responseError } from '../../../protocol/core/edge/error-response.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { unlessThrown } from '../../../../protocol/core/base/formats/parsing.ts'
+import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
+import { parseEdgeError, responseError } from '../../../../protocol/core/edge/error-response.ts'
 import {
   CATALOGUE_SALT,
   documentId,
-} from '../../../protocol/features/documents/crypto/document-id.ts'
+} from '../../../../protocol/features/documents/crypto/document-id.ts'
 import {
   deriveDocumentKey,
   type MemberKeys,
   memberKeys,
-} from '../../../protocol/features/documents/crypto/member-keys.ts'
-import type { DocumentRole, GroupRole } from '../../../protocol/features/documents/entry.ts'
-import { problemError } from '../../../protocol/features/documents/problems.ts'
+} from '../../../../protocol/features/documents/crypto/member-keys.ts'
+import type { DocumentRole, GroupRole } from '../../../../protocol/features/documents/entry.ts'
+import { problemError } from '../../../../protocol/features/documents/problems.ts'
 import {
   GROUP_ROLES,
   type RoomKey as Grant,
   type RoomKeyRequest,
-} from '../../../protocol/features/documents/room-key.ts'
+} from '../../../../protocol/features/documents/room-key.ts'
 import {
   type EdgeAccess,
   type FeatureHost,
@@ -34,9 +34,9 @@ import {
   getReplacement,
   type Identity,
   loadCode,
-} from '../../host/index.ts'
+} from '../../../host/index.ts'
 import { type DocumentTarget, type DocumentUrl, parseId } from './document-url.ts'
-import { derivePasswordSeed, FOLDERS, queueFolder } from './storage/keys.ts'
+import { derivePasswordSeed, FOLDERS, queueFolder } from './storage-keys.ts'
 
 export interface DocumentAccess {
   readonly id: Uint8Array
@@ -156,7 +156,7 @@ export async function deriveMemberKeys(
   // An admin who adds the user without an invitation cannot know the keys from `memberSeed`, and
   // encrypts for the key that the identity has published in the user directory instead.
   const loadPublishedKeyPair = async () => {
-    const users = await loadCode(() => import('../users/index.ts'))
+    const users = await loadCode(() => import('../../users/index.ts'))
     return users.deriveSealingKeyPair(host, otherIdentity)
   }
 

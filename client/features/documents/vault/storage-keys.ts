@@ -14,7 +14,7 @@ import {
   UNSENT_POSTS_FOLDER,
   type Waypost,
 } from '../../../host/index.ts'
-import type { DocumentTarget } from '../document-url.ts'
+import type { DocumentTarget } from './document-url.ts'
 
 /** Key prefixes that are followed by a document's id. */
 const BY_DOCUMENT_ID = {

@@ -2,11 +2,11 @@
 // whether files wait for their upload. A stored copy of the log writes through it too, so that
 // everything about one vault is committed in order.
 
-import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import type { DocumentRole } from '../../../protocol/features/documents/entry.ts'
-import type { DeviceView } from '../../../protocol/features/documents/sync-types.ts'
-import { type Changes, openTabChannel, type Storage, WriteBuffer } from '../../host/index.ts'
-import { FOLDERS, queueFolder } from './storage/keys.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import type { DocumentRole } from '../../../../protocol/features/documents/entry.ts'
+import type { DeviceView } from '../../../../protocol/features/documents/sync-types.ts'
+import { type Changes, openTabChannel, type Storage, WriteBuffer } from '../../../host/index.ts'
+import { FOLDERS, queueFolder } from './storage-keys.ts'
 
 /** Stored in place of a role that this client has lost. */
 const LOST_ROLE = 'none'

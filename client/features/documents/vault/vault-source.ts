@@ -1,8 +1,8 @@
 // How a feed finds the vault behind a handle of the application's, and how the code for vaults is
 // loaded. A page needs this file before its client has started, so it imports only types of them.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { loadCode, type Waypost, withDownloadTimeout } from '../../host/index.ts'
+import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { loadCode, type Waypost, withDownloadTimeout } from '../../../host/index.ts'
 import type { DocumentTarget } from './document-url.ts'
 import type { OpenVaults } from './open-vaults.ts'
 import type { Vault } from './vault.ts'

@@ -10,8 +10,8 @@ import { encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { DAY_MS } from '../../../../protocol/core/base/units.ts'
 import type { Changes, FeatureHost } from '../../../host/index.ts'
-import type { DocumentAccess, DocumentOrigin } from '../access.ts'
-import { FOLDERS } from '../storage/keys.ts'
+import type { DocumentAccess, DocumentOrigin } from './access.ts'
+import { FOLDERS } from './storage-keys.ts'
 
 /** What the catalogue says about one document. The fields are stored under these names. */
 export interface CatalogueItem extends DocumentOrigin {

@@ -31,8 +31,8 @@ import {
 import type { LogPage } from '../../../../protocol/features/documents/frames.ts'
 import type { MembersView } from '../../../../protocol/features/documents/sync-types.ts'
 import type { Storage } from '../../../host/index.ts'
-import type { DocumentAccess, GroupAccess, OwningRoom } from '../access.ts'
-import { FOLDERS } from '../storage/keys.ts'
+import type { DocumentAccess, GroupAccess, OwningRoom } from './access.ts'
+import { FOLDERS } from './storage-keys.ts'
 
 /** Entries name their signer by its slot's number, and the creator's is the first. */
 const CREATOR_NUMBER = 0

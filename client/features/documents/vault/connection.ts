@@ -34,7 +34,7 @@ import { type Refusal, SyncFailure } from '../../../../protocol/features/documen
 import { countTokens, REQUEST_RATE } from '../../../../protocol/features/documents/socket-rate.ts'
 import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
 import { type EdgeAccess, type FeatureSocket, nowMs } from '../../../host/index.ts'
-import type { Membership } from '../members/membership.ts'
+import type { Membership } from './membership.ts'
 
 const PING_INTERVAL_MS = 10_000
 /** A request counts as dropped if the edge has had it for this long without answering. */

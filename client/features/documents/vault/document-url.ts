@@ -7,11 +7,11 @@
 //   a room's document   #waypost=[id].[room name]
 //   an invitation       #waypost=[id, seed, document name]
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { concat, utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { concat, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
+import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 
 const FRAGMENT_PREFIX = '#waypost='
 /** Longer names are shortened, to keep invite URLs easy to send. */

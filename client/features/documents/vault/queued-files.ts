@@ -35,10 +35,10 @@ import {
   remove,
   UploadQueue,
 } from '../../attachments/index.ts'
-import type { LocalVault } from '../local-vault.ts'
-import type { Membership } from '../members/membership.ts'
-import { queueFolder } from '../storage/keys.ts'
-import { withTabLock } from '../storage/with-tab-lock.ts'
+import type { LocalVault } from './local-vault.ts'
+import type { Membership } from './membership.ts'
+import { queueFolder } from './storage-keys.ts'
+import { withTabLock } from './with-tab-lock.ts'
 
 const ACTIVITY = 'uploading attached files'
 

@@ -3,8 +3,8 @@
 
 import { equalBytes, utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { documentIdInKey, getFeatureHost, type Storage } from '../../../host/index.ts'
-import type { Vault } from '../vault.ts'
-import { FOLDERS, MARK, queueFolder } from './keys.ts'
+import { FOLDERS, MARK, queueFolder } from './storage-keys.ts'
+import type { Vault } from './vault.ts'
 
 /**
  * Starts to erase the copy of a deleted document. Returns undefined if it must stay for now. The

@@ -1,13 +1,13 @@
 // Keeps track of a client's open vaults, and of the work that closed ones have left on the device.
 // This file and its imports are what every vault loads once its client has started.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
-import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { lazy } from '../../../protocol/core/base/promises.ts'
-import { DOCUMENT_KEEP_ALIVE_MS } from '../../../protocol/features/documents/limits.ts'
-import type { DocumentProblem } from '../../../protocol/features/documents/problems.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
+import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
+import { lazy } from '../../../../protocol/core/base/promises.ts'
+import { DOCUMENT_KEEP_ALIVE_MS } from '../../../../protocol/features/documents/limits.ts'
+import type { DocumentProblem } from '../../../../protocol/features/documents/problems.ts'
 import {
   BOOKKEEPING_MARK,
   type CallOptions,
@@ -24,14 +24,14 @@ import {
   QUEUED_FILES_FOLDER,
   type Waypost,
   wallClockMs,
-} from '../../host/index.ts'
+} from '../../../host/index.ts'
 import { type DocumentAccess, type FoundDocument, findRoom, getDocumentEdge } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
-import { type CatalogueNote, CatalogueNotes } from './list/notes.ts'
+import { deleteUnusedLogs, tryToErase } from './erasures.ts'
 import { LocalVault, readStoredVault, type VaultStore } from './local-vault.ts'
-import { Membership } from './members/membership.ts'
-import { deleteUnusedLogs, tryToErase } from './storage/erasures.ts'
-import { FOLDERS, toShortcutKey } from './storage/keys.ts'
+import { Membership } from './membership.ts'
+import { type CatalogueNote, CatalogueNotes } from './notes.ts'
+import { FOLDERS, toShortcutKey } from './storage-keys.ts'
 import { Vault } from './vault.ts'
 
 /** After these, the edge does not let this client read the document. */
@@ -309,7 +309,7 @@ export class OpenVaults {
 
   readonly #loadBackgroundSync = lazy(async () => {
     const options = { retryWhile: () => !this.host.signal.aborted }
-    const code = await loadCode(() => import('./list/background-sync.ts'), options)
+    const code = await loadCode(() => import('../list/background-sync.ts'), options)
 
     return new code.BackgroundSync(this)
   })
