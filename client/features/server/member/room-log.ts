@@ -5,16 +5,15 @@
 // It never lets Yjs parse what others have written, because a malicious writer can make that take
 // minutes, and the backend serves every room. The caller of `read` does that (../documents.ts).
 //
-// Calls run one after another. Each first reads the pages that have arrived, and starts over if the
-// connection ends. All keys are derived from the backend's identity and from the ACL, so any
-// step can be repeated after a crash.
+// Its vault connects, follows the ACL and asks for pages, as it does in a browser. We are its reader,
+// and keep the log's rows in memory. All keys are derived from the backend's identity and from the
+// ACL, so any step can be repeated after a crash.
 
 import { backoffMs } from '../../../../protocol/core/base/backoff.ts'
-import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { decode, encode, u64 } from '../../../../protocol/core/base/formats/codec.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
-import { orAborted, SerialQueue, sleep } from '../../../../protocol/core/base/promises.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
+import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import { memberKeys } from '../../../../protocol/features/documents/crypto/member-keys.ts'
 import {
@@ -22,11 +21,9 @@ import {
   LOG_START,
   type LogEntry,
   type LogPosition,
-  splitIntoRuns,
 } from '../../../../protocol/features/documents/entry.ts'
 import {
   type DocumentFrame,
-  encodeReadFrame,
   type LogPage,
   parsePage,
 } from '../../../../protocol/features/documents/frames.ts'
@@ -36,7 +33,6 @@ import {
 } from '../../../../protocol/features/documents/limits.ts'
 import {
   problemError,
-  refusedChangeError,
   SyncFailure,
   toWriteProblem,
 } from '../../../../protocol/features/documents/problems.ts'
@@ -44,31 +40,21 @@ import type {
   CheckpointRequest,
   DocumentLog,
 } from '../../../../protocol/features/documents/room-log.ts'
-import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
 import {
-  type FeatureHost,
-  getFeatureHost,
-  nowMs,
-  type Waypost,
-  within,
-} from '../../../host/index.ts'
+  type Answer,
+  type LogRow,
+  NO_CONTENT,
+} from '../../../../protocol/features/documents/sync-types.ts'
+import { type FeatureHost, getFeatureHost, nowMs, type Waypost } from '../../../host/index.ts'
 import { FeedRequests } from '../../documents/feeds/requests.ts'
-import {
-  type DocumentAccess,
-  derivePrivateAccess,
-  getDocumentEdge,
-  hasCopy,
-} from '../../documents/vault/access.ts'
+import { type DocumentAccess, derivePrivateAccess, hasCopy } from '../../documents/vault/access.ts'
 import { AclChanges } from '../../documents/vault/acl-changes.ts'
-import {
-  type LogConnection,
-  type LogSocket,
-  openLogSocket,
-  type Upload,
-} from '../../documents/vault/connection.ts'
+import type { LogConnection, PageRows, Upload } from '../../documents/vault/connection.ts'
+import { LocalVault } from '../../documents/vault/local-vault.ts'
 import { Membership } from '../../documents/vault/membership.ts'
 import { readVersion } from '../../documents/vault/read-version.ts'
 import { FOLDERS } from '../../documents/vault/storage-keys.ts'
+import { type LogReader, Vault, type VaultParts } from '../../documents/vault/vault.ts'
 import { mergeInHalves } from '../../documents/yjs.ts'
 
 /** The pause before a call starts over. It doubles each time. */
@@ -115,39 +101,47 @@ function deriveAccess(host: FeatureHost, room: string, index: number): Promise<D
   return derivePrivateAccess(host, label)
 }
 
+/** The log as far as we have read it. No edits are pending, because each call appends its own. */
+class LogRows {
+  rows: LogRow[] = []
+  checkpointSeq = 0
+  readonly pending = new Set<never>()
+
+  get position(): LogPosition {
+    const { seq, digest } = this.rows.at(-1) ?? LOG_START
+    return { seq, digest }
+  }
+
+  add({ checkpoint, edits }: PageRows): void {
+    if (checkpoint !== undefined) {
+      this.rows = [checkpoint, ...this.rows.filter(({ seq }) => seq > checkpoint.seq)]
+      this.checkpointSeq = checkpoint.seq
+    }
+
+    this.rows.push(...edits)
+  }
+
+  clear(): void {
+    this.rows = []
+    this.checkpointSeq = 0
+  }
+}
+
 export class RoomLog {
-  readonly #host: FeatureHost
+  readonly #vault: Vault
   readonly #purpose: Purpose
-  readonly #members: Membership
   readonly #changes: AclChanges
-  readonly #calls = new SerialQueue()
+  readonly #copy = new LogRows()
   readonly #lifetime = new AbortController()
 
-  /** The ACL's entries that are not stored yet. With them, we repair an edge that loses data. */
-  readonly #unsaved = new Map<string, Uint8Array>()
+  /**
+   * The ACL's entries that are not stored yet. With them, we repair an edge that loses data. They
+   * wait for a page with content, so that asking for a deleted document writes no rows.
+   */
+  readonly #unsaved: Map<string, Uint8Array>
 
-  #rows: LogRow[] = []
-  #checkpointSeq = 0
   #isSuccessor = false
   #isDeletionFinal = false
-
-  #socket: LogSocket | undefined
-  #connection: LogConnection | undefined
-
-  /** The pages and denials that have arrived on `#connection`, and that no call has read yet. */
-  #unread: DocumentFrame[] = []
-
-  /** Why the edge has ended the socket, until a call has reported that. */
-  #refusal: WaypostError | undefined
-
-  /** Wakes the call that waits for a frame or a refusal. */
-  #wake = (): void => {}
-
-  /** Set to `#connection` while the latest page that we have read on it was a last one. */
-  #caughtUpOn: LogConnection | undefined
-
-  /** How many calls have asked for a round trip, and how many of them have had one since. */
-  readonly #roundTrips = { requested: 0, served: 0 }
 
   /** The edits that wait for their turn, and that further ones can still join. */
   #batch: { updates: Uint8Array[]; bytes: number; stored: Promise<void> } | undefined
@@ -173,12 +167,15 @@ export class RoomLog {
     const storedCount = await host.storage.get(countKey)
 
     for (let index = storedCount ? decode(u64, storedCount) : 0; ; index++) {
-      const access = await deriveAccess(host, room, index)
-      const log = new RoomLog(host, { ...access, room: { name: room } }, purpose)
+      const access = { ...(await deriveAccess(host, room, index)), room: { name: room } }
+      const unsaved = new Map<string, Uint8Array>()
+      const members = new Membership(host.suite, access, (key, bytes) => unsaved.set(key, bytes))
+      await members.load(host.storage, access.creation)
+
+      const log = new RoomLog({ host, access, members }, unsaved, purpose)
       log.#isSuccessor = index > 0
 
       try {
-        await log.#members.load(host.storage, access.creation)
         return await log.#call("reading a room's document", () => log)
       } catch (error) {
         log.close()
@@ -198,26 +195,63 @@ export class RoomLog {
     return hasCopy(host, toBase64url(id))
   }
 
-  private constructor(host: FeatureHost, access: DocumentAccess, purpose: Purpose) {
-    this.#host = host
+  private constructor(
+    { host, access, members }: Pick<VaultParts, 'host' | 'access' | 'members'>,
+    unsaved: Map<string, Uint8Array>,
+    purpose: Purpose,
+  ) {
     this.#purpose = purpose
-    this.#members = new Membership(host.suite, access, (key, bytes) =>
-      this.#unsaved.set(key, bytes),
-    )
+    this.#unsaved = unsaved
 
     // We cannot recognise harmful entries, so a rotation retains all. Each device skips them
     // itself.
-    this.#changes = new AclChanges(this.#members, () => this.#rows)
+    this.#changes = new AclChanges(members, () => this.#copy.rows)
+
+    const reader: LogReader = {
+      content: { ...NO_CONTENT, copy: this.#copy },
+      schema: Infinity, // No writer's schema may stop the backend.
+      isOpenedByApplication: false,
+      jobs: {
+        readContent: (page) => this.#readContent(page),
+        forgetLog: () => this.#copy.clear(),
+
+        // room-keys.ts decides when the keys change, because it must know who holds them.
+        buildChange: async (change) =>
+          change === 'undelete' ? this.#changes.undelete() : undefined,
+      },
+    }
+
+    const vault = new Vault({
+      host,
+      access: { ...access, wantsUndelete: purpose === 'undelete' },
+      members,
+      local: new LocalVault(),
+      reader,
+    })
+    this.#vault = vault
+
+    // A job reports a problem at once, rather than wait for the vault to try again.
+    vault.watchStatus(() => vault.status.syncError && this.close(vault.status.syncError))
+    vault.events.add('frame', (frame) => this.#noteFrame(frame))
+    vault.connect()
   }
 
-  /** True once the log is closed, which it also is when it has read the document's deletion. */
+  #noteFrame({ kind, number, payload }: DocumentFrame): void {
+    if (kind === 'checkpointWanted') {
+      this.#requestedBase = number
+    } else if (kind === 'page') {
+      this.#isDeletionFinal = parsePage(payload).isDeletionFinal === true
+    }
+  }
+
+  /** True once the log is closed, which it also is after a problem, such as a deletion. */
   get hasEnded(): boolean {
     return this.#lifetime.signal.aborted
   }
 
   close(reason = new WaypostError('closed', 'this document is closed')): void {
     this.#lifetime.abort(reason)
-    this.#disconnect()
+    void this.#vault.close()
   }
 
   // ---- the content ------------------------------------------------------------------------------
@@ -225,10 +259,10 @@ export class RoomLog {
   /** Resolves to everything that the edge has stored, and to its request for a checkpoint. */
   read(): Promise<DocumentLog> {
     return this.#callAfterRoundTrip('readDocument', () => {
-      const { acl } = this.#members
+      const { acl } = this.#vault.members
 
       // A rotation may have voided entries after we had read them.
-      const updates = this.#rows.map((row) => (acl.isVoid(row.source) ? NO_BYTES : row.update))
+      const updates = this.#copy.rows.map((row) => (acl.isVoid(row.source) ? NO_BYTES : row.update))
 
       const base = this.#requestedBase
       this.#requestedBase = undefined
@@ -237,7 +271,7 @@ export class RoomLog {
       }
 
       const aclVersion = acl.version
-      return { updates, checkpointRequest: { base, position: this.#position, aclVersion } }
+      return { updates, checkpointRequest: { base, position: this.#copy.position, aclVersion } }
     })
   }
 
@@ -251,7 +285,7 @@ export class RoomLog {
 
   /** Resolves to true if this document has taken the place of a deleted one, and is still empty. */
   isUnusedSuccessor(): Promise<boolean> {
-    const isUnused = () => this.#isSuccessor && this.#rows.length === 0
+    const isUnused = () => this.#isSuccessor && this.#copy.rows.length === 0
     return this.#callAfterRoundTrip('restoreDocument', isUnused)
   }
 
@@ -304,7 +338,7 @@ export class RoomLog {
     const { base, position, aclVersion } = request
 
     await this.#call('compactDocument', async (connection) => {
-      if (aclVersion === this.#members.acl.version && this.#mayReplaceCheckpoint(base)) {
+      if (aclVersion === this.#vault.members.acl.version && this.#mayReplaceCheckpoint(base)) {
         const upload = await connection.sealCheckpoint(update, position, SCHEMA)
         this.#checkpointUpload = upload && this.#uploadCheckpoint(connection, upload)
       }
@@ -319,24 +353,19 @@ export class RoomLog {
     const result = await connection.append(upload).catch((): Answer => 'stale')
     this.#checkpointUpload = undefined
 
-    if (!isStoredOrStale(result)) {
+    if (result !== 'ok' && result !== 'stale') {
       this.#mayCompactAtMs = nowMs() + CHECKPOINT_RETRY_MS
     }
   }
 
   #mayReplaceCheckpoint(base: number): boolean {
     const isReady = this.#checkpointUpload === undefined && nowMs() >= this.#mayCompactAtMs
-    return isReady && base === this.#checkpointSeq
-  }
-
-  get #position(): LogPosition {
-    const { seq, digest } = this.#rows.at(-1) ?? LOG_START
-    return { seq, digest }
+    return isReady && base === this.#copy.checkpointSeq
   }
 
   /** The work is repeated if the connection ends, or if the keys change. */
   withFeeds<Result>(what: string, work: (requests: FeedRequests) => Promise<Result>) {
-    return this.#call(what, (connection) => work(new FeedRequests(connection, this.#members)))
+    return this.#call(what, (connection) => work(new FeedRequests(connection, this.#vault.members)))
   }
 
   // ---- the ACL ----------------------------------------------------------------------------------
@@ -346,7 +375,7 @@ export class RoomLog {
    * the random keys of the epoch, so no seed is used twice, even after a restore from a backup.
    */
   get epoch(): RoomEpoch {
-    const { id, acl } = this.#members
+    const { id, acl } = this.#vault.members
 
     // The first epoch begins with the entry that creates the document, which is version 1.
     const generation = toBase64url(acl.hashAt(Math.max(1, acl.epochSince)))
@@ -356,7 +385,7 @@ export class RoomLog {
   }
 
   addGroup(role: GroupRole): Promise<void> {
-    const { waypost, suite } = this.#host
+    const { waypost, suite } = this.#vault.host
 
     return this.#changeAcl("creating a room's key", async () => {
       const seed = await groupSeed(waypost, this.epoch, role)
@@ -376,302 +405,85 @@ export class RoomLog {
 
   /** Appends the entries that `build` returns, until the edge's ACL leaves nothing to change. */
   #changeAcl(what: string, build: () => Promise<LogEntry | undefined>): Promise<void> {
-    return this.#call(what, async (firstConnection, signal) => {
-      let connection = firstConnection
-
-      for (let entry = await build(); entry !== undefined; entry = await build()) {
-        // A removal is `stale` if we have missed an edit. The edge then pauses the writers, so they
-        // cannot delay the next attempt.
-        const result = await connection.append(
-          { entry },
-          { firstUnreadSeq: this.#position.seq + 1 },
-        )
-        if (!isStoredOrStale(result)) {
-          throw refusedChangeError(result)
-        }
-
-        connection = await this.#catchUp(signal)
-      }
-    })
+    return this.#run(what, (signal) => this.#vault.changeAcl(what, build, { signal }))
   }
 
   // ---- running calls ----------------------------------------------------------------------------
 
-  /**
-   * Catches up and runs the work, again and again while that throws a failure without a problem.
-   */
+  /** Runs the work between two pages, again and again while it throws a failure without a problem. */
   #call<Result>(what: string, work: Work<Result>): Promise<Result> {
-    const run = async (signal: AbortSignal) => {
-      for (let attempt = 0; ; attempt++) {
+    const vault = this.#vault
+
+    const attempt = async (signal: AbortSignal) => {
+      signal.throwIfAborted()
+      if (!vault.status.isSynced) {
+        throw new SyncFailure()
+      }
+
+      return work(vault.log, signal)
+    }
+
+    return this.#run(what, async (signal) => {
+      for (let failures = 0; ; failures++) {
+        await vault.until(what, () => vault.status.isSynced, { signal })
+
         try {
-          return await work(await this.#catchUp(signal), signal)
+          return await vault.runAlone(() => attempt(signal))
         } catch (error) {
           throwUnlessRetryable(error)
         }
 
-        await sleep(backoffMs(attempt, RETRY_MS.first, RETRY_MS.max), signal)
+        await sleep(backoffMs(failures, RETRY_MS.first, RETRY_MS.max), signal)
       }
-    }
-
-    const timeoutError = () => {
-      const cause = this.#socket?.cause
-      const reason = cause instanceof Error ? `: ${cause.message}` : ''
-      const hint = cause instanceof WaypostError ? cause.hint : undefined
-
-      const problem = `${what} did not finish in ${DEFAULT_TIMEOUT_MS} ms${reason}`
-      return new WaypostError('timeout', problem, { cause, hint })
-    }
-
-    const closed = AbortSignal.any([this.#host.signal, this.#lifetime.signal])
-    const limits = { timeoutMs: DEFAULT_TIMEOUT_MS, closed, timeoutError }
-    return within(what, limits, (signal) => this.#calls.run(() => run(signal)))
-  }
-
-  /**
-   * The work sees all that the edge had at the time of this call. Waiting calls share a round trip.
-   */
-  #callAfterRoundTrip<Result>(what: string, work: Work<Result>): Promise<Result> {
-    const roundTrips = this.#roundTrips
-    const number = ++roundTrips.requested
-
-    return this.#call(what, async (connection, signal) => {
-      if (roundTrips.served < number) {
-        const { requested } = roundTrips
-        await connection.roundTrip()
-        roundTrips.served = requested
-      }
-
-      return work(await this.#catchUp(signal), signal)
     })
   }
 
-  // ---- reading ----------------------------------------------------------------------------------
-
-  /**
-   * Reads the frames that have arrived, and further ones only until we have had a last page. So a
-   * writer that keeps appending cannot keep us here.
-   */
-  async #catchUp(signal: AbortSignal): Promise<LogConnection> {
-    for (;;) {
-      const connection = this.#connection
-
-      if (connection?.isOpen) {
-        await this.#readFrames(connection)
-        signal.throwIfAborted()
-
-        if (this.#caughtUpOn === connection) {
-          return connection
-        }
-      }
-
-      await this.#waitForFrame(signal)
-    }
+  /** The work sees all that the edge had at the time of this call. */
+  async #callAfterRoundTrip<Result>(what: string, work: Work<Result>): Promise<Result> {
+    await this.#run(what, (signal) => this.#vault.catchUp(signal))
+    return this.#call(what, work)
   }
 
-  /** Opens a socket if there is none. Rejects if the edge has refused the last one. */
-  async #waitForFrame(signal: AbortSignal): Promise<void> {
-    signal.throwIfAborted()
+  /** Ends the work at its timeout, or when we close. A deleted document's ACL is erased first. */
+  async #run<Result>(what: string, work: (signal: AbortSignal) => Promise<Result>) {
+    const { host, id } = this.#vault
+    const closed = AbortSignal.any([host.signal, this.#lifetime.signal])
 
-    if (this.#unread.length === 0 && this.#refusal === undefined) {
-      const { promise, resolve } = Promise.withResolvers<void>()
-      this.#wake = resolve
-      this.#socket ??= this.#openSocket()
-      await orAborted(promise, signal)
-    }
-
-    const refusal = this.#refusal
-    if (refusal !== undefined) {
-      this.#refusal = undefined
-      this.#disconnect()
-      throw refusal
-    }
-  }
-
-  #openSocket(): LogSocket {
-    return openLogSocket(getDocumentEdge(this.#host), this.#members, {
-      onAttempt: (connection) => {
-        this.#connection = connection
-        this.#unread = []
-
-        return this.#readRequest()
-      },
-
-      onFrame: (frame) => {
-        if (frame.kind === 'page' || frame.kind === 'denied') {
-          this.#unread.push(frame)
-          this.#wake()
-        } else if (frame.kind === 'checkpointWanted') {
-          this.#requestedBase = frame.number
-        }
-      },
-
-      onLost: (refusal) => {
-        this.#unread = []
-        this.#refusal = refusal?.error
-        this.#wake()
-      },
-    })
-  }
-
-  /** The next call opens another socket. */
-  #disconnect(): void {
-    this.#socket?.close()
-    this.#socket = undefined
-    this.#unread = []
-  }
-
-  #readRequest(aclVersion = this.#members.acl.version): Uint8Array {
-    const { accessKey } = this.#members.self
-    const checkpointSeq = this.#checkpointSeq
-
-    return encodeReadFrame({ ...this.#position, accessKey, aclVersion, checkpointSeq })
-  }
-
-  async #readFrames(connection: LogConnection): Promise<void> {
     try {
-      for (const { kind, number, payload } of this.#unread.splice(0)) {
-        this.#caughtUpOn = undefined
-
-        const nextRequest =
-          kind === 'page'
-            ? await this.#readPage(connection, parsePage(payload))
-            : await this.#handleDenial(connection, number)
-
-        if (nextRequest !== undefined) {
-          connection.send(nextRequest, true)
-        }
-      }
+      return await this.#vault.runCall(what, ({ signal }) => work(signal), {}, closed)
     } catch (error) {
-      // Later pages would not follow our rows. A socket that was lost reconnects by itself.
-      if (connection.isOpen) {
-        this.#disconnect()
+      if (hasErrorCode(error, 'deleted')) {
+        const stored = await host.storage.list(`${FOLDERS.acl}${id}/`)
+        await host.storage.commit(new Map(stored.map(([key]) => [key, undefined])))
       }
 
       throw error
     }
   }
 
-  /** Resolves to the request for the next page, unless the edge will send that by itself. */
-  async #readPage(connection: LogConnection, page: LogPage): Promise<Uint8Array | undefined> {
-    const members = this.#members
-    const { acl } = members
+  // ---- the vault's jobs -------------------------------------------------------------------------
 
-    const progress = await members.readPage(page)
-    if (progress === 'conflict') {
-      const mayStartOver = acl.isInitial && members.dropUnconfirmed()
-      throw mayStartOver ? new SyncFailure() : problemError('unverified')
-    }
-    if (progress === 'incomplete') {
-      return this.#readRequest()
-    }
-    if (acl.isDeleted) {
-      return this.#handleDeletion(connection, page)
-    }
+  async #readContent(page: LogPage): Promise<number> {
+    const { host, log } = this.#vault
 
+    // No key may be granted unless the entries that it depends on are stored.
     if (this.#unsaved.size > 0) {
-      await this.#host.storage.commit(new Map(this.#unsaved))
+      await host.storage.commit(new Map(this.#unsaved)).catch((error) => {
+        throw new SyncFailure('refused', { error, isPermanent: true })
+      })
       this.#unsaved.clear()
     }
 
-    // An entry can travel without its envelopes. If the edge has some that we lack, we read again.
-    const hasSameEntries = page.aclVersion === acl.version
-    if (hasSameEntries && page.envelopesCompleteUpTo > acl.envelopesCompleteUpTo) {
-      return this.#readRequest(acl.envelopesCompleteUpTo)
-    }
-    if (members.lacksEnvelope) {
-      throw new WaypostError('unverified', "the edge sent the ACL without the server's keys", {
-        hint: 'They come back when a member who has them opens the document.',
-      })
-    }
-
-    await this.#readContent(connection, page)
-    if (!page.isLast) {
-      return this.#readRequest()
-    }
-
-    // The edge answers whatever we add to its ACL with another page.
-    if (!hasSameEntries) {
-      await this.#uploadAcl(connection, page.aclVersion)
-      return undefined
-    }
-
-    const withoutEnvelopesAtEdge = acl.entries[page.envelopesCompleteUpTo]
-    if (withoutEnvelopesAtEdge && acl.envelopesCompleteUpTo > page.envelopesCompleteUpTo) {
-      await connection.append({ entry: withoutEnvelopesAtEdge })
-    }
-
-    this.#caughtUpOn = connection
-    return undefined
-  }
-
-  async #readContent(connection: LogConnection, page: LogPage): Promise<void> {
     const decrypts = this.#purpose === 'content'
-    const { checkpoint, edits } = await connection.openPage(page, this.#rows, { decrypts })
+    const rows = await log.openPage(page, this.#copy.rows, { decrypts })
 
     if (page.isRestart) {
-      this.#rows = []
-      this.#checkpointSeq = 0
+      this.#copy.clear()
     }
+    this.#copy.add(rows)
 
-    if (checkpoint !== undefined) {
-      this.#rows = [checkpoint, ...this.#rows.filter(({ seq }) => seq > checkpoint.seq)]
-      this.#checkpointSeq = checkpoint.seq
-    }
-
-    this.#rows.push(...edits)
+    return 0
   }
-
-  /** The edge cannot know our key if the document is new, or if it has lost data. */
-  async #handleDenial(connection: LogConnection, edgeVersion: number): Promise<Uint8Array> {
-    if (edgeVersion >= this.#members.acl.version) {
-      throw new WaypostError('not-allowed', "the edge denies the server's key for this document")
-    }
-
-    await this.#uploadAcl(connection, edgeVersion)
-    return this.#readRequest()
-  }
-
-  async #uploadAcl(connection: LogConnection, edgeVersion: number): Promise<void> {
-    for (const run of splitIntoRuns(this.#members.acl.entries.slice(edgeVersion))) {
-      const result = await connection.appendRun(run)
-
-      // Someone else has appended to the ACL in the meantime.
-      if (result === 'stale') {
-        return
-      }
-      if (result !== 'ok') {
-        throw refusedChangeError(result)
-      }
-    }
-  }
-
-  /**
-   * Undoes the deletion if we are here for that. Otherwise it erases our ACL, and ends the log.
-   */
-  async #handleDeletion(connection: LogConnection, page: LogPage): Promise<Uint8Array> {
-    if (this.#purpose === 'undelete' && !page.isDeletionFinal) {
-      const result = await connection.append({ entry: await this.#changes.undelete() })
-      if (!isStoredOrStale(result)) {
-        throw refusedChangeError(result)
-      }
-
-      return this.#readRequest()
-    }
-
-    const { storage } = this.#host
-    const stored = await storage.list(`${FOLDERS.acl}${this.#members.id}/`)
-    await storage.commit(new Map(stored.map(([key]) => [key, undefined])))
-
-    const error = problemError('deleted')
-    this.#isDeletionFinal = page.isDeletionFinal === true
-    this.close(error)
-    throw error
-  }
-}
-
-/** After `stale`, the log or the ACL has changed, and the edge has sent us a page about that. */
-function isStoredOrStale(result: Answer): boolean {
-  return result === 'ok' || result === 'stale'
 }
 
 function throwUnlessRetryable(error: unknown): void {
