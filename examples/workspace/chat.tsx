@@ -1,11 +1,13 @@
-// The team chat, which is a feed of the team's room. Presence shows who is typing.
+// The team chat, which is a feed of the team's room. The page has that room's document open anyway,
+// so the feed uses its socket. Presence shows who is typing.
 import type { Room } from 'waypost'
+import type { SharedDocument } from 'waypost/documents'
 import { usePeers, usePresence } from 'waypost/react'
 import { Heading } from './components.tsx'
 import { Messages } from './feed.tsx'
 import { person } from './team.ts'
 
-export function Chat({ room, me }: { room: Room; me: string }) {
+export function Chat({ room, team, me }: { room: Room; team: SharedDocument; me: string }) {
   const [, updatePresence] = usePresence(room)
   const typists = usePeers(room, ({ userId, presence }) => (presence.isTyping ? userId : undefined))
   const typist = typists.find((userId) => userId !== undefined && userId !== me)
@@ -14,7 +16,7 @@ export function Chat({ room, me }: { room: Room; me: string }) {
     <>
       <Heading title="Team chat">Everyone in the team can read the whole history.</Heading>
       <Messages
-        parent={room}
+        parent={team}
         label="Message the team"
         empty="No messages yet. Say hello."
         hasCursors

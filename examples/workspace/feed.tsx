@@ -1,6 +1,5 @@
 // A feed of messages and its unread count, for the team chat and for direct messages.
 import { type ReactNode, useEffect, useState } from 'react'
-import type { Room } from 'waypost'
 import type { SharedDocument } from 'waypost/documents'
 import type { Post } from 'waypost/feeds'
 import { useContent, useFeed, useListener, usePrivateDocument } from 'waypost/react'
@@ -10,7 +9,7 @@ import { person } from './team.ts'
 
 export const FEED = 'messages'
 
-type Parent = Room | SharedDocument | undefined
+type Parent = SharedDocument | undefined
 
 interface Props {
   parent: Parent

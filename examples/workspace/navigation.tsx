@@ -1,7 +1,7 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room } from 'waypost'
-import type { ListedDocument } from 'waypost/documents'
+import type { ListedDocument, SharedDocument } from 'waypost/documents'
 import {
   type HookError,
   useFeed,
@@ -21,13 +21,15 @@ type View = 'board' | 'chat' | 'files' | 'devices' | 'document' | 'messages'
 interface Props {
   me: string
   room: Room
+  /** The room's document. */
+  team: SharedDocument | undefined
   documents: ReturnType<typeof listPages> & { error: HookError | undefined }
   conversations: readonly Conversation[]
   /** The number of files that wait to be accepted. */
   offers: number
 }
 
-export function Navigation({ me, room, documents, conversations, offers }: Props) {
+export function Navigation({ me, room, team, documents, conversations, offers }: Props) {
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
 
@@ -66,7 +68,7 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
       </header>
       <nav aria-label="Workspace">
         {link('Board', 'board')}
-        {link('Team chat', 'chat', '', <UnreadChat room={room} isOpen={view === 'chat'} />)}
+        {link('Team chat', 'chat', '', <UnreadChat team={team} isOpen={view === 'chat'} />)}
         {link('Files', 'files', '', offers > 0 && <span className="badge">{offers} new</span>)}
         {link('Your devices', 'devices')}
         <DocumentLinks {...documents} link={link} onCreated={() => setMenuOpen(false)} />
@@ -85,9 +87,9 @@ export function Navigation({ me, room, documents, conversations, offers }: Props
   )
 }
 
-function UnreadChat({ room, isOpen }: { room: Room; isOpen: boolean }) {
-  const feed = useFeed(room, FEED, { pageSize: 0 })
-  return <Unread parent={room} id="team" count={feed?.count ?? 0} isOpen={isOpen} />
+function UnreadChat({ team, isOpen }: Pick<Props, 'team'> & { isOpen: boolean }) {
+  const feed = useFeed(team, FEED, { pageSize: 0 })
+  return <Unread parent={team} id="team" count={feed?.count ?? 0} isOpen={isOpen} />
 }
 
 /** Only the conversation that the user is looking at is open, so any number take two sockets. */

@@ -59,6 +59,7 @@ export function Workspace() {
         <Navigation
           me={me}
           room={room}
+          team={team}
           documents={documents}
           conversations={conversations}
           offers={offers}
@@ -83,7 +84,7 @@ export function Workspace() {
 
         {isTeamView && !hasContent && <Empty icon={view}>Loading…</Empty>}
         {view === 'board' && hasContent && !failed && <Board team={team} me={me} />}
-        {view === 'chat' && hasContent && !failed && me && <Chat room={room} me={me} />}
+        {view === 'chat' && hasContent && !failed && me && <Chat room={room} team={team} me={me} />}
         {view === 'document' && me && (
           <DocumentView key={target} nameOrUrl={target} title={documents.titleOf(target)} me={me} />
         )}

@@ -64,7 +64,7 @@ export function openFeed(roomOrDocument: object, name: string, options: FeedOpti
   const feed = new OpenFeed(source, handle.resource, { name, schema, pageSize })
 
   // The application closes its document, whereas a room's vault is there only for the feeds.
-  handle.resource.onEnd = () => feed.close(() => documentSource ?? parent.close())
+  handle.resource.onEnd = () => feed.close(() => (documentSource ? undefined : parent.close()))
 
   parent.follow(handle.signal, ({ state, error }) => {
     if (state !== 'closed') {

@@ -3,6 +3,7 @@
 import type { Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
 import { TestBrowser } from '../../../support/pages/browser.ts'
+import { ChatPage } from '../../../support/pages/chat-page.ts'
 import { pageScript } from '../../../support/pages/page-script.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
@@ -50,4 +51,32 @@ it('keeps its page and a pending post through a killed edge and a reload', async
   expect(await bob.evaluate('feed.delete(feed.posts[0].id).catch(({ code }) => code)')).toBe(
     'not-allowed',
   )
+})
+
+/** 3% above what we last measured. Yjs alone would add a sixth. */
+const FEED_PAGE_BYTES_MAX = 1
+
+const FEED_PAGE = `import { createClient } from 'waypost'
+import { openFeed } from 'waypost/feeds'
+const waypost = createClient({ edge: location.hash.slice(1), identity: 'me' })
+globalThis.feed = openFeed(waypost.room('team', { password: crypto.randomUUID() }), 'chat')`
+
+it("loads none of the documents' code for a room's feed", async () => {
+  const [edge, browser, site] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch(),
+    ChatPage.build(FEED_PAGE),
+  ])
+  onTestFinished(() => edge.stop())
+  onTestFinished(() => browser.close())
+  onTestFinished(() => site.close())
+
+  const page = await browser.emptyPage()
+  await site.open(page, edge.url)
+  await page.evaluate("feed.post('Hello')")
+  await page.waitForLoadState('networkidle')
+
+  const { files, gzippedBytes } = site.scriptsOf(page)
+  expect(files.join()).not.toMatch(/yjs|replica/)
+  expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FEED_PAGE_BYTES_MAX)
 })
