@@ -195,6 +195,15 @@ it('repeats a rotation that an edit has overtaken, and retains that edit', async
   ).toEqual(['late'])
 })
 
+it('erases its stored ACL once it has read the deletion', async () => {
+  const [server, room] = [await openClient(edge.url, withAccess({})), newRoom()]
+  const log = await openLog(server, room, 'acl')
+  expect(await RoomLog.exists(server, room)).toBe(true)
+
+  await expect(log.delete()).rejects.toMatchObject({ code: 'deleted' })
+  expect(await RoomLog.exists(server, room)).toBe(false)
+})
+
 it('reconnects, and uploads its stored ACL to an edge that has lost the document', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   const [closed, open] = [newRoom(), newRoom()]

@@ -157,7 +157,27 @@ it('does not repeat a post that another tab has sent under a later anchor', asyn
   expect([bob.texts.at(-1), ada.feed.count]).toEqual(['once', ANCHOR_REACH + 11])
 })
 
-it.for([0, 90])(
+it('finds the post that another tab has sent, although the clock has been set back', async () => {
+  const { scene, team, ada, bob } = await startChat()
+  scene.wire(bob).cut()
+  await scene.team.until(() => bob.feed.state === 'offline')
+  const receipt = {}
+  bob.tab.start(async () => Object.assign(receipt, await bob.feed.post('once')))
+  await team.advance(1_000)
+  bob.tab.page.suspend()
+
+  scene.wire(bob).mend()
+  await openChat(await scene.open('bob'))
+  await ada.expectTexts(['once'])
+  await ada.post(...numbered(1, 60))
+  bob.tab.page.dateErrorMs = -MINUTE
+  bob.tab.page.resume()
+  await team.advance(MINUTE)
+
+  expect(receipt).toMatchObject({ number: 1 })
+})
+
+it.for([0, 60])(
   'does not repeat a post that another tab has sent after a restore, before %i others',
   async (laterCount) => {
     const { scene, team, log, ada, bob } = await startChat()

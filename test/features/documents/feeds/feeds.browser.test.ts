@@ -53,8 +53,8 @@ it('keeps its page and a pending post through a killed edge and a reload', async
   )
 })
 
-/** 3% above what we last measured. Yjs alone would add a sixth. */
-const FEED_PAGE_BYTES_MAX = 1
+/** 3% above what we last measured. */
+const FEED_PAGE_BYTES_MAX = 149_200
 
 const FEED_PAGE = `import { createClient } from 'waypost'
 import { openFeed } from 'waypost/feeds'
@@ -73,6 +73,7 @@ it("loads none of the documents' code for a room's feed", async () => {
 
   const page = await browser.emptyPage()
   await site.open(page, edge.url)
+  await page.waitForFunction('globalThis.feed', undefined, { polling: 50 })
   await page.evaluate("feed.post('Hello')")
   await page.waitForLoadState('networkidle')
 

@@ -89,6 +89,39 @@ it('does not download the document when the background sync refreshes the room',
   expect(download.bytes).toBeLessThan(JUNK_BYTES / 2)
 })
 
+it('does download it in the background if the user has opened it', async () => {
+  const { scene, team, openBoard, addJunk, countDownload } = await startRoom()
+  const ada = await scene.openTab('ada')
+  const board = await openBoard(ada)
+  await ada.run(() => board.close())
+  await addJunk()
+
+  const download = countDownload('ada')
+  await ada.run((waypost) => team.sdk.listDocuments(waypost))
+  await team.advance(MINUTE)
+
+  expect(download.bytes).toBeGreaterThan(JUNK_BYTES)
+})
+
+it('gives up the posts for a document that its room no longer has', async () => {
+  const { scene, team } = await startRoom()
+  const ada = await openFeedCopy(await scene.openTab('ada'))
+  ada.tab.device.goOffline()
+  await ada.queue('late')
+  await ada.run((feed) => feed.close())
+
+  // With another key, the room leads to another document, as it does once the server's has changed.
+  await ada.tab.run((waypost) =>
+    team.sdk.getOpenVaults(waypost).notes.add({ id: scene.idBytes }, { seed: new Uint8Array(32) }),
+  )
+  const uncaught: unknown[] = []
+  ada.tab.page.uncaught = (error) => void uncaught.push(error)
+  ada.tab.device.goOnline()
+  await team.advance(HOUR)
+
+  expect(uncaught).toMatchObject([{ code: 'deleted' }])
+})
+
 it('gives a document that is opened after a feed its content', async () => {
   const { scene, openBoard, addJunk } = await startRoom()
   await addJunk()
