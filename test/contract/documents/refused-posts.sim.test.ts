@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { createFile } from '../../features/documents/simulated-file.ts'
 import { FakeResponse } from '../../sim/clients/platform/http.ts'
-import { HOUR, MINUTE, startTeam, type Tab } from '../../sim/clients/team.ts'
+import { errorCode, HOUR, MINUTE, startTeam, type Tab } from '../../sim/clients/team.ts'
 import { openFeedCopy } from './feed-copy.ts'
 
 const PASSWORD = { password: 'secret' }
@@ -149,9 +149,43 @@ it.for([
   expect(await countPosts()).toBe(count)
 })
 
-it.for(['removed', 'deleted'] as const)(
-  'reports the post of a closed conversation that is %s',
-  async (loss) => {
+it('does not report a post that another tab has sent before the removal', async () => {
+  const { team, access, bob, openTab, listen } = await queuePost()
+  const events = await listen(bob.tab, 'team')
+  bob.tab.page.suspend()
+  const other = await openFeedCopy(await openTab())
+  await other.expectTexts(['I quit'])
+  await other.tab.close()
+
+  access.rooms = []
+  await team.advance(2 * HOUR)
+  bob.tab.page.resume()
+  await team.advance(MINUTE)
+  expect(events).toEqual(['closed'])
+})
+
+it("reports a post once, although the room's document has feeds too", async () => {
+  const { team, access, device, listen } = await queuePost()
+  device.crash()
+  const tab = await device.open({ access })
+  const events = await listen(tab, 'team')
+  await tab.run((waypost) => {
+    const board = team.sdk.openDocument(waypost.room('team', PASSWORD))
+    team.sdk.openFeed(board, 'comments').on('state', () => {})
+  })
+  await team.advance(MINUTE)
+
+  access.rooms = []
+  device.sleep(2 * HOUR)
+  await team.advance(2 * HOUR)
+  device.goOnline()
+  await team.advance(MINUTE)
+  expect(events).toEqual(['I quit: not-allowed', 'closed'])
+})
+
+describe.for(['removed', 'deleted'] as const)('in a conversation that is %s', (loss) => {
+  /** Bob is offline, and has a pending post. */
+  async function loseConversation() {
     const team = await startTeam()
     const [ada, bob] = [await team.device('ada').open(), await team.device('bob').open()]
     const open = (tab: Tab, nameOrUrl: string) =>
@@ -162,15 +196,37 @@ it.for(['removed', 'deleted'] as const)(
     const chat = await openFeedCopy(bob, { document })
     bob.device.goOffline()
     await chat.queue('I quit')
-    bob.crash()
     await ada.run(() => (loss === 'removed' ? ours.members.remove(bob.waypost.id) : ours.delete()))
 
+    return { team, bob, chat, url: document.url }
+  }
+
+  it.for(['another feed', 'only the document'])('a page that opens %s reports it', async (what) => {
+    const { team, bob, url } = await loseConversation()
+    bob.crash()
     bob.device.goOnline()
     const tab = await bob.device.open()
     const uncaught = collectUncaught(tab)
-    await openFeedCopy(tab)
-    await tab.run((waypost) => waypost.signOut())
 
+    if (what === 'another feed') {
+      await openFeedCopy(tab)
+    } else {
+      await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, url).on('state', () => {}))
+    }
+
+    await team.advance(MINUTE)
+    await tab.run((waypost) => waypost.signOut())
     expect(uncaught).toEqual([expect.stringContaining("post in the feed 'chat' was refused")])
-  },
-)
+  })
+
+  it('a listener that posts again leaves nothing pending', async () => {
+    const { team, bob, chat } = await loseConversation()
+    const retries: Promise<string>[] = []
+    chat.feed.on('refused', ({ content }) => retries.push(errorCode(chat.feed.post(content))))
+
+    bob.device.goOnline()
+    await team.advance(MINUTE)
+    await bob.run((waypost) => waypost.signOut())
+    expect(await Promise.all(retries)).toEqual([loss])
+  })
+})

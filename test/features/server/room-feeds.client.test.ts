@@ -13,6 +13,7 @@ import {
 } from '../../../client/features/server/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { newUser, openUser, withOutage } from '../../support/clients/users.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { Webhook } from '../../support/servers/webhook.ts'
 import { harmfulUpdate } from '../documents/hostile-updates.ts'
@@ -119,4 +120,26 @@ it("shows no error in a feed when the room's document has a newer version", asyn
   const { feed } = await join(room, { userId: 'bob' })
   await feed.post('Hello')
   expect(feed.error).toBeUndefined()
+})
+
+it("keeps a deleted document's first edits, although a feed learns of the deletion", async () => {
+  const [room, ada] = [newRoom(), newUser('ada')]
+  const first = await openUser(edge.url, ada)
+  await openDocument(first.room(room)).sync()
+  await first.close()
+
+  const offline = await openUser(edge.url, ada, 1, withOutage)
+  const { doc } = await openDocument(offline.room(room)).ready
+  doc.getArray().push(['work'])
+  await offline.close()
+  await getBackend().deleteDocument(room)
+
+  const back = await openUser(edge.url, ada)
+  expect(await codeOf(openFeed(back.room(room), 'chat').ready)).toBe('deleted')
+  await back.close()
+
+  await getBackend().restoreDocument(room)
+  const board = openDocument((await openUser(edge.url, ada)).room(room))
+  await board.sync()
+  expect(board.doc.getArray().toArray()).toEqual(['work'])
 })

@@ -7,6 +7,7 @@ import * as Y from 'yjs'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { Replica } from '../../../client/features/documents/replica.ts'
 import { AclChanges } from '../../../client/features/documents/vault/acl-changes.ts'
+import { LogConnection } from '../../../client/features/documents/vault/connection.ts'
 import { getOpenVaults } from '../../../client/features/documents/vault/open-vaults.ts'
 import { replayIntoDoc } from '../../../client/features/documents/yjs.ts'
 import { createBackend } from '../../../client/features/server/index.ts'
@@ -23,6 +24,12 @@ import { getFeatureHost } from '../../../client/host/index.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { memberKeys } from '../../../protocol/features/documents/crypto/member-keys.ts'
+import { ZERO_HASH } from '../../../protocol/features/documents/entry.ts'
+import {
+  encodePageFrame,
+  parseDocumentFrame,
+  parsePage,
+} from '../../../protocol/features/documents/frames.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -202,6 +209,24 @@ it('erases its stored ACL once it has read the deletion', async () => {
 
   await expect(log.delete()).rejects.toMatchObject({ code: 'deleted' })
   expect(await RoomLog.exists(server, room)).toBe(false)
+})
+
+it("keeps a document that only the edge's word says is deleted for good", async () => {
+  const [server, room] = [await openClient(edge.url, withAccess({})), newRoom()]
+  const first = await openLog(server, room, 'acl')
+  await first.addGroup('write')
+  await first.rotate()
+
+  const forge = vi.spyOn(LogConnection.prototype, 'noteFrame').mockImplementation((frame) => {
+    const page = frame.kind === 'page' ? parsePage(frame.payload) : undefined
+    if (page?.aclVersion === 3) {
+      const forged = encodePageFrame({ ...page, isDeletionFinal: true, aclHash: ZERO_HASH })
+      Object.assign(frame, parseDocumentFrame(forged))
+    }
+  })
+  onTestFinished(() => forge.mockRestore())
+
+  await expect(openLog(server, room, 'acl')).rejects.toMatchObject({ code: 'unverified' })
 })
 
 it('reconnects, and uploads its stored ACL to an edge that has lost the document', async () => {

@@ -43,13 +43,13 @@ import {
 } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import { reportUncaught } from '../vault/local-vault.ts'
+import { type Outbox, refusePosts } from '../vault/outbox.ts'
 import { FOLDERS } from '../vault/storage-keys.ts'
 import type { VaultSource } from '../vault/vault-source.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
-import { type FeedView, Outbox } from './outbox.ts'
 import { createDraft, type FeedRequests, refusalError } from './requests.ts'
 import { loadVaultCode } from './room-vault.ts'
-import { getVaultFeeds, trackPosts, type VaultFeeds } from './vault-feeds.ts'
+import { type FeedView, getVaultFeeds, trackPosts, type VaultFeeds } from './vault-feeds.ts'
 
 /** How long closing waits for the edge to store the pending posts. */
 const CLOSE_WAIT_MS = 1_000
@@ -70,20 +70,16 @@ interface Item {
 }
 
 /** A room can be refused before its vault is loaded, and this device may still have its posts. */
-const findOutbox = oncePer(async ({ waypost, target, vault }: VaultSource) => {
+const findUnloadedVault = oncePer(async ({ waypost, target }: VaultSource) => {
   const vaults = (await loadVaultCode()).getOpenVaults(waypost)
   void trackPosts(vaults)
 
-  if (vault !== undefined) {
-    return getVaultFeeds(vault).outbox
-  }
-
-  // A device that has no key for the room has stored no posts either.
+  // A device that cannot get the room's key has none stored, and so has no posts either.
   const found = await vaults.find(target).catch((error) => {
-    return hasLostAccess(error) ? undefined : vaults.host.report.failure('giving up posts')(error)
+    return hasLostAccess(error) ? undefined : Promise.reject(error)
   })
 
-  return found && new Outbox(vaults.host, toBase64url(found.access.id))
+  return found && { host: vaults.host, id: toBase64url(found.access.id) }
 })
 
 export class OpenFeed implements FeedView {
@@ -115,6 +111,8 @@ export class OpenFeed implements FeedView {
   #readWith: FeedRequests | undefined
   #isCatchingUp = false
   #hasCaughtUp = false
+  /** Set while we stay open only to report the pending posts. */
+  #lostAccess: WaypostError | undefined
 
   constructor(source: VaultSource, resource: Resource<FeedEvents>, settings: Settings) {
     this.name = settings.name
@@ -162,7 +160,7 @@ export class OpenFeed implements FeedView {
     }
 
     if (!closed.aborted) {
-      feeds.outbox.views.add(this)
+      feeds.addView(this)
       vault.events.add('status', () => this.showState(), { signal: closed })
       this.#feeds = feeds
       await this.#addPending(feeds.outbox)
@@ -174,10 +172,11 @@ export class OpenFeed implements FeedView {
 
   /** Call this when the user has lost access, and close the handle afterwards. */
   async refusePending(error: WaypostError): Promise<void> {
+    this.#lostAccess = error
+
     const refuse = async () => {
-      const outbox = await findOutbox(this.#source)
-      outbox?.views.add(this)
-      await outbox?.refuseAll(error)
+      const vault = this.#source.vault ?? (await findUnloadedVault(this.#source))
+      await (vault && refusePosts(vault.host, vault.id, error, this))
     }
 
     await withDeadline(refuse(), REFUSAL_WAIT_MS, () => {})
@@ -186,7 +185,7 @@ export class OpenFeed implements FeedView {
   /** Calls `release` once we no longer need the vault, which an upload can delay for long. */
   async close(release: () => unknown): Promise<void> {
     const feeds = this.#feeds
-    feeds?.outbox.views.delete(this)
+    feeds?.removeView(this)
     await feeds?.outbox.intake.settled()
 
     // A call of `post()` reports it if its post is still pending afterwards.
@@ -437,7 +436,9 @@ export class OpenFeed implements FeedView {
 
     return this.#call('post', options, async (feeds, signal) => {
       const { vault } = feeds
-      this.#source.resource.closed.throwIfAborted()
+      if (this.#lostAccess !== undefined) {
+        throw this.#lostAccess
+      }
       if (vault.status.role === 'read') {
         throw refusalError('read-only')
       }

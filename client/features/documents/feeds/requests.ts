@@ -8,6 +8,7 @@ import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import {
   type Author,
   DEFAULT_PAGE_SIZE,
+  type Draft,
   FEED_PAGE,
   FEED_READ,
   FEED_WRITE,
@@ -52,16 +53,6 @@ const REFUSALS = {
 export function refusalError(reason: keyof typeof REFUSALS): WaypostError {
   const [code, problem, hint] = REFUSALS[reason]
   return new WaypostError(code, problem, { hint })
-}
-
-/** A post that the edge has not confirmed. Devices store it in this form. */
-export interface Draft {
-  readonly feed: string
-  readonly tag: string
-  readonly body: Uint8Array
-  readonly fileIds: readonly string[]
-  readonly createdAtMs: number
-  readonly anchor: number
 }
 
 export function createDraft(fields: Omit<Draft, 'tag' | 'createdAtMs'>): Draft {

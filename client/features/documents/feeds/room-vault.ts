@@ -1,5 +1,5 @@
 // The vault that all feeds of a room share, from the first until the last has closed. It has no
-// reader, so the room's document is neither downloaded nor applied.
+// log reader, so the room's document is neither downloaded nor applied.
 
 import { asLimitError } from '../../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../../protocol/core/base/promises.ts'

@@ -9,8 +9,8 @@ import {
 } from '../../../../protocol/core/base/errors.ts'
 import { tryDecode } from '../../../../protocol/core/base/formats/codec.ts'
 import { orAborted, SerialQueue, sleep } from '../../../../protocol/core/base/promises.ts'
-import { hasLostAccess } from '../../../../protocol/features/documents/feeds/lost-access.ts'
 import {
+  type Draft,
   describePost,
   FEED_NEWS,
   type FeedNews,
@@ -21,15 +21,19 @@ import { problemError, SyncFailure } from '../../../../protocol/features/documen
 import { documentIdInKey, extendCore, oncePer } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import type { OpenVaults } from '../vault/open-vaults.ts'
+import { holdOutbox, type Outbox, type OutboxView, type Pending } from '../vault/outbox.ts'
 import { FOLDERS } from '../vault/storage-keys.ts'
 import type { Vault } from '../vault/vault.ts'
-import { Outbox, type Pending } from './outbox.ts'
-import { type Draft, FeedRequests, refusalError } from './requests.ts'
+import { FeedRequests, refusalError } from './requests.ts'
 
 const RETRY_MS = { first: 100, max: 10_000 } as const
 
 /** A file may never fit the allowance, so we give its post up rather than hold up all later ones. */
 const FINAL_FILE_ERRORS: readonly ErrorCode[] = ['quota', 'too-large', 'read-only', 'damaged']
+
+export interface FeedView extends OutboxView {
+  onNews(news: FeedNews): void
+}
 
 const feedsByVault = new WeakMap<Vault, VaultFeeds>()
 
@@ -43,36 +47,24 @@ export function getVaultFeeds(vault: Vault): VaultFeeds {
 /** From now on, has the client count pending posts, and send those of closed vaults. */
 export const trackPosts = oncePer((vaults: OpenVaults) => {
   const { host } = vaults
-  const listOutboxes = () =>
-    [...vaults.vaults].flatMap((vault) => feedsByVault.get(vault)?.outbox ?? [])
-
-  // A room's feeds and its document have a vault each, and both may have loaded a post.
-  const listKeys = () => new Set(listOutboxes().flatMap(({ pending }) => [...pending.keys()]))
+  const listOutboxes = () => [
+    ...new Set([...vaults.vaults].flatMap((vault) => feedsByVault.get(vault)?.outbox ?? [])),
+  ]
 
   extendCore(host, {
     countPosts: () =>
-      listOutboxes().reduce((sum, { intake }) => sum + intake.size, listKeys().size),
+      listOutboxes().reduce((sum, each) => sum + each.intake.size + each.pending.size, 0),
   })
 
   const findStranded = async () => {
+    const sending = listOutboxes()
     const stored = await host.storage.list(FOLDERS.posts)
-    const sentKeys = listKeys()
+    const isSent = (key: string) => sending.some(({ pending }) => pending.has(key))
 
-    return stored.filter(([key]) => !sentKeys.has(key)).map(([key]) => documentIdInKey(key))
+    return stored.filter(([key]) => !isSent(key)).map(([key]) => documentIdInKey(key))
   }
 
-  const takeUp = async (vault: Vault) => {
-    const feeds = getVaultFeeds(vault)
-    await feeds.outbox.load()
-
-    return { finish: async () => (vault.status.isSynced ? feeds.flush() : feeds.outbox.refusal) }
-  }
-
-  vaults.posts = {
-    findStranded,
-    takeUp,
-    refuse: (id, error) => new Outbox(host, id).refuseAll(error),
-  }
+  vaults.posts = { findStranded, send: (vault) => getVaultFeeds(vault).flush() }
 
   return findStranded()
     .then(({ length }) => length > 0 && vaults.syncInBackground({ hasUnsentWork: true }))
@@ -87,20 +79,19 @@ export class VaultFeeds {
   /** Called if the vault closes with pending posts. */
   onStranded = (): void => {}
 
+  readonly #views = new Set<FeedView>()
   readonly #runs = new SerialQueue()
   #requests: FeedRequests | undefined
 
   constructor(vault: Vault) {
-    const outbox = new Outbox(vault.host, vault.id)
+    const { outbox, release } = holdOutbox(vault.host, vault.id)
     this.vault = vault
     this.outbox = outbox
 
-    vault.signal.addEventListener('abort', () => outbox.pending.size > 0 && this.onStranded())
-
-    vault.watchStatus(() => {
-      const { hasEnded, syncError } = vault.status
-      if (hasEnded && hasLostAccess(syncError)) {
-        void outbox.refuseAll(syncError)
+    vault.signal.addEventListener('abort', () => {
+      release()
+      if (outbox.pending.size > 0) {
+        this.onStranded()
       }
     })
 
@@ -112,10 +103,20 @@ export class VaultFeeds {
       }
 
       const news = kind === 'feedNews' ? tryDecode(FEED_NEWS, payload) : undefined
-      for (const view of outbox.viewsOf(news?.feed)) {
+      for (const view of [...this.#views].filter(({ name }) => name === news?.feed)) {
         view.onNews(news as FeedNews)
       }
     })
+  }
+
+  addView(view: FeedView): void {
+    this.#views.add(view)
+    this.outbox.views.add(view)
+  }
+
+  removeView(view: FeedView): void {
+    this.#views.delete(view)
+    this.outbox.views.delete(view)
   }
 
   // ---- the connection ---------------------------------------------------------------------------
@@ -301,7 +302,7 @@ export class VaultFeeds {
   #setError(error: WaypostError | undefined): void {
     if (error?.message !== this.error?.message) {
       this.error = error
-      for (const view of this.outbox.views) {
+      for (const view of this.#views) {
         void view.onOutboxChange()
       }
     }

@@ -142,7 +142,7 @@ async function planAndSync(vaults: OpenVaults, { isRefresh }: RoundOptions): Pro
     const isDownload = !strandedIds.has(id)
 
     // The user has opened the document since we planned the round, so it syncs by itself.
-    if (isDownload && vaults.isOpen(id)) {
+    if (isDownload && syncsByItself(vaults, id, items.get(id))) {
       continue
     }
 
@@ -173,7 +173,7 @@ async function describeCandidates(
   // A document that somebody has shared is never downloaded before the user opens it.
   return [...items]
     .filter(([, item]) => !item.isUnopened)
-    .filter(([id]) => strandedIds.has(id) || !vaults.isOpen(id))
+    .filter(([id, item]) => strandedIds.has(id) || !syncsByItself(vaults, id, item))
     .map(([id, { openedAtMs, days: daysOpened, isDeleted }]) => ({
       id,
       openedAtMs,
@@ -182,6 +182,11 @@ async function describeCandidates(
       hasUnsentEdits: strandedIds.has(id),
       isReportedDeleted: isDeleted === true,
     }))
+}
+
+/** A room's open feeds do not refresh its document, if the user has ever opened that. */
+function syncsByItself(vaults: OpenVaults, id: string, item: CatalogueItem | undefined): boolean {
+  return vaults.isOpen(id, { readsLog: item?.schema !== undefined })
 }
 
 function isDataSaverOn(): boolean {
@@ -208,22 +213,20 @@ async function syncListedDocument(
       ? (await Replica.load(vaults, access, { schema: item.schema })).vault
       : await vaults.load(access)
 
-    const posts = vaults.posts?.takeUp(vault)
-    await Promise.allSettled([posts]) // A failure is thrown below, where it closes the vault.
-
     const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
     const verdict = await runSync(vaults, vault, limits, async () => {
-      await vault.runCall('sending posts', async () => (await posts)?.finish())
+      if (vault.status.isSynced) {
+        await vault.runCall('sending posts', async () => vaults.posts?.send(vault))
+      }
+
       return judgeSync(vault)
     })
 
+    // Learning of a removal or a deletion has started to erase what can no longer be sent.
+    await vaults.erasing
+
     if (vault.local.failure !== undefined) {
       return 'storage-failed'
-    }
-    if (verdict === 'deleted') {
-      // Learning of the deletion has started the erasure of this device's copy.
-      await vaults.erasing
-      return 'done'
     }
 
     return verdict === 'give-up' ? await giveUp(vaults, id) : verdict
@@ -270,7 +273,7 @@ async function deriveAccess(
     }
 
     const error = new WaypostError('deleted', `the room '${room}' has a new document`)
-    await vaults.posts?.refuse(documentId, error)
+    await vaults.refusePosts(documentId, error)
     return undefined
   } catch (error) {
     const { code } = error as WaypostError
@@ -282,10 +285,7 @@ async function deriveAccess(
   }
 }
 
-function judgeSync({
-  status,
-  hasNothingToUpload,
-}: Vault): 'done' | 'failed' | 'deleted' | 'give-up' {
+function judgeSync({ status, hasNothingToUpload }: Vault): 'done' | 'failed' | 'give-up' {
   const { isSynced, syncProblem, refusal } = status
 
   // A file that the edge has refused stays in its queue, so the next regular round tries it again.
@@ -299,7 +299,7 @@ function judgeSync({
     return 'failed'
   }
 
-  return syncProblem === 'deleted' ? 'deleted' : 'give-up'
+  return syncProblem === 'deleted' ? 'done' : 'give-up'
 }
 
 /** Records the check date of a document that cannot be synced, so that others get their turn. */

@@ -8,30 +8,40 @@ import type { Vault } from './vault.ts'
 
 /**
  * Starts to erase the copy of a deleted document. Returns undefined if it must stay for now. The
- * erasure leaves a mark, so that opening the document by name does not create it again.
+ * erasure leaves a mark, so that opening the document by name does not create it again. It waits
+ * for the `refusal` of the pending posts.
  */
-export function tryToErase(vault: Vault): Promise<void> | undefined {
+export function tryToErase(vault: Vault, refusal?: Promise<unknown>): Promise<void> | undefined {
   const { local, reader, isDeleting } = vault
 
   // Without a log, this is typically a new device that has opened the document by name, and did not
   // know yet that it was deleted. Its edits and files are new work, which must not be lost, unless
   // the application has deleted the document itself or has discarded them.
-  const keepsWork = reader?.content.copy.rows.length === 0 && !isDeleting && !local.isFrozen
-  if (keepsWork && (vault.pendingEdits.length > 0 || local.hasQueuedFiles)) {
+  const hasLog = reader ? reader.content.copy.rows.length > 0 : local.hasUnreadLog
+  const keepsWork = !hasLog && !isDeleting && !local.isFrozen
+  if (keepsWork && reader && (vault.pendingEdits.length > 0 || local.hasQueuedFiles)) {
     return undefined
   }
 
-  // Even then, another tab may have stored new work that this copy has not seen.
-  return erase(vault, { keepsWork })
+  // Even then, another tab or vault may have stored new work that this one has not seen.
+  return erase(vault, { keepsWork }, refusal)
 }
 
-async function erase(vault: Vault, { keepsWork }: { keepsWork: boolean }): Promise<void> {
+export async function hasStoredLog(storage: Storage, id: string): Promise<boolean> {
+  return (await storage.list(`${FOLDERS.log}${id}/rows/`, { limit: 1 })).length > 0
+}
+
+async function erase(
+  vault: Vault,
+  { keepsWork }: { keepsWork: boolean },
+  refusal?: Promise<unknown>,
+) {
   const { id, local, host } = vault
   const { storage } = host
 
   const freezing = local.freeze()
   local.onChange()
-  await freezing
+  await Promise.all([freezing, refusal])
 
   const files = getFeatureHost(host.waypost, 'attachments').storage
   if (!keepsWork && (await files.list(queueFolder(id), { limit: 1 })).length > 0) {

@@ -80,6 +80,9 @@ export class LocalVault implements DeviceView {
   /** True while attached files wait on this device for their upload. */
   hasQueuedFiles = false
 
+  /** True if the device has entries of the log, which this vault skips. */
+  hasUnreadLog = false
+
   isFrozen = false
 
   // The owners set these.

@@ -6,6 +6,7 @@ import { utf8 } from '../../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { lazy } from '../../../../protocol/core/base/promises.ts'
+import { hasLostAccess } from '../../../../protocol/features/documents/feeds/lost-access.ts'
 import { DOCUMENT_KEEP_ALIVE_MS } from '../../../../protocol/features/documents/limits.ts'
 import type { DocumentProblem } from '../../../../protocol/features/documents/problems.ts'
 import {
@@ -27,7 +28,7 @@ import {
 } from '../../../host/index.ts'
 import { type DocumentAccess, type FoundDocument, findRoom, getDocumentEdge } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
-import { deleteUnusedLogs, tryToErase } from './erasures.ts'
+import { deleteUnusedLogs, hasStoredLog, tryToErase } from './erasures.ts'
 import { LocalVault, readStoredVault, type VaultStore } from './local-vault.ts'
 import { Membership } from './membership.ts'
 import { type CatalogueNote, CatalogueNotes } from './notes.ts'
@@ -44,11 +45,7 @@ interface StoredPosts {
   /** Resolves to the ids of the vaults with posts that this client is not sending. */
   findStranded(): Promise<string[]>
 
-  /** Call this before the vault connects, and `finish` once it is synced or cannot be. */
-  takeUp(vault: Vault): Promise<{ finish(): Promise<void> }>
-
-  /** For a vault that can never be opened again. */
-  refuse(id: string, error: WaypostError): Promise<void>
+  send(vault: Vault): Promise<void>
 }
 
 export const getOpenVaults = oncePer(
@@ -62,7 +59,7 @@ export class OpenVaults {
   /** The vaults that have been started, and have not closed yet. */
   readonly vaults = new Set<Vault>()
 
-  /** Resolves when the erasures of deleted documents that have begun so far are over. */
+  /** Resolves once we have erased what we have begun to: deleted documents, and refused posts. */
   erasing: Promise<unknown> = Promise.resolve()
 
   /** Set once a feed has been opened. */
@@ -116,8 +113,9 @@ export class OpenVaults {
     }
   }
 
-  isOpen(id: string): boolean {
-    return [...this.vaults].some((vault) => vault.id === id)
+  /** With `readsLog`, a vault that skips the log does not count. */
+  isOpen(id: string, { readsLog = false } = {}): boolean {
+    return [...this.vaults].some((vault) => vault.id === id && (!readsLog || vault.reader))
   }
 
   // ---- loading and starting ---------------------------------------------------------------------
@@ -132,11 +130,13 @@ export class OpenVaults {
     local.store = store
 
     const members = new Membership(host.suite, access, local.save)
-    const [stored] = await Promise.all([
+    const [stored, hasLog] = await Promise.all([
       readStoredVault(store, id),
+      hasStoredLog(store.storage, id),
       members.load(store.storage, access.creation),
     ])
     local.load(store, stored)
+    local.hasUnreadLog = hasLog
 
     return new Vault({ host, access, members, local })
   }
@@ -177,7 +177,10 @@ export class OpenVaults {
     vault.connect()
   }
 
-  /** After we have caught up with the edge, the background sync can skip the vault for a while. */
+  /**
+   * After we have caught up with the edge, the background sync can skip the vault for a while,
+   * unless we have skipped a log of which this device has a copy.
+   */
   #recordStatus(vault: Vault): void {
     let wasSynced = false
 
@@ -185,7 +188,7 @@ export class OpenVaults {
       const { role, isSynced } = vault.status
       vault.local.saveRole(role)
 
-      if (isSynced && !wasSynced) {
+      if (isSynced && !wasSynced && !vault.local.hasUnreadLog) {
         vault.local.save(FOLDERS.checked + vault.id, encodeCbor([wallClockMs()], 'date'))
       }
       wasSynced = isSynced
@@ -193,23 +196,40 @@ export class OpenVaults {
   }
 
   #watchForLoss(vault: Vault): void {
-    const { access } = vault
+    const { id, access } = vault
+    const { report } = this.host
+    let refusal: Promise<unknown> | undefined
 
     const stopWatching = vault.events.add('status', () => {
-      const { syncProblem } = vault.status
-      const erasure = syncProblem === 'deleted' ? tryToErase(vault) : undefined
+      const { hasEnded, syncProblem, syncError } = vault.status
+      if (refusal === undefined && hasEnded && hasLostAccess(syncError)) {
+        refusal = this.refusePosts(id, syncError).catch(report.failure('giving up posts'))
+        this.erasing = Promise.all([this.erasing, refusal])
+      }
 
       // If erasing fails, the background sync tries again.
+      const erasure = syncProblem === 'deleted' ? tryToErase(vault, refusal) : undefined
       if (erasure !== undefined) {
         stopWatching()
         this.erasing = Promise.all([this.erasing, erasure])
           .then(() => this.notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() }))
-          .catch(this.host.report.failure('erasing a deleted document'))
+          .catch(report.failure('erasing a deleted document'))
       } else if (syncProblem === 'removed') {
         stopWatching()
         this.notes.addRemoval(access)
       }
     })
+  }
+
+  /** Loads the outbox only if there are posts, because a page without feeds rarely has any. */
+  async refusePosts(id: string, error: WaypostError): Promise<void> {
+    const { host } = this
+    const posts = await host.storage.list(`${FOLDERS.posts}${id}/`, { limit: 1 })
+
+    if (posts.length > 0) {
+      const { refusePosts } = await loadCode(() => import('./outbox.ts'))
+      await refusePosts(host, id, error)
+    }
   }
 
   /** Starts a vault for background work, and waits until we know that we are a member. */

@@ -2,7 +2,7 @@
 // socket, and files. This class hosts the machine (protocol/features/documents/sync-machine.ts): it
 // feeds it, does its jobs, and offers the calls that wait for its status.
 //
-// It never looks into the log. Whoever wants that passes a *reader*, which does the log's jobs.
+// It never opens an entry of the log. Whoever wants that passes a *log reader*, which does those jobs.
 // A vault without one skips the log, so the edge sends it nothing that a writer has put there.
 
 import { asLimitError, WaypostError } from '../../../../protocol/core/base/errors.ts'

@@ -5,6 +5,7 @@ import {
   checkFeedName,
   checkPageSize,
   DEFAULT_PAGE_SIZE,
+  type Draft,
   describePost,
   encodeBody,
   findTag,
@@ -13,7 +14,7 @@ import {
 } from '../../../../protocol/features/documents/feeds/posts.ts'
 import { type JobInput, MisuseError } from '../../../../protocol/features/server/jobs.ts'
 import { checkOptions } from '../../../host/index.ts'
-import { createDraft, type Draft } from '../../documents/feeds/requests.ts'
+import { createDraft } from '../../documents/feeds/requests.ts'
 import type { RoomLog } from './room-log.ts'
 
 const isPostNumber = (value: number) => Number.isInteger(value) && value > 0 && value <= NEWEST

@@ -179,7 +179,9 @@ export class RoomLog {
         return await log.#call("reading a room's document", () => log)
       } catch (error) {
         log.close()
-        if (!log.#isDeletionFinal) {
+
+        // The flag is only the edge's word, whereas the ACL is verified.
+        if (!(members.acl.isDeleted && log.#isDeletionFinal)) {
           throw error
         }
       }
@@ -203,8 +205,7 @@ export class RoomLog {
     this.#purpose = purpose
     this.#unsaved = unsaved
 
-    // We cannot recognise harmful entries, so a rotation retains all. Each device skips them
-    // itself.
+    // We cannot recognise harmful entries, so a rotation retains all. Devices skip them.
     this.#changes = new AclChanges(members, () => this.#copy.rows)
 
     const reader: LogReader = {

@@ -4,8 +4,8 @@ import { WITHHELD } from '../../../core/access/withheld.ts'
 import type { WaypostError } from '../../../core/base/errors.ts'
 
 /**
- * True if the user has been removed, or the document is deleted. An ended login, a ban and a
- * misconfigured edge are `not-allowed` too. They pass, and must not cost the user any posts.
+ * True if the user has been removed, or the document is deleted. An ended login, a hook's `false`,
+ * a ban and a misconfigured edge are `not-allowed` too. They may pass, so they cost no posts.
  */
 export function hasLostAccess(error: WaypostError | undefined): error is WaypostError {
   if (error?.code !== 'not-allowed') {

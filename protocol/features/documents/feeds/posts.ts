@@ -122,6 +122,16 @@ export const findTag = (id: string) => /^([\w-]{12})\./.exec(id)?.[1]
 export const postUse = (feed: string, { tag, author }: PostName) =>
   `post ${JSON.stringify([feed, tag, author.id, author.userId])}` as const
 
+/** A post that the edge has not confirmed. Devices store it in this form. */
+export interface Draft {
+  readonly feed: string
+  readonly tag: string
+  readonly body: Uint8Array
+  readonly fileIds: readonly string[]
+  readonly createdAtMs: number
+  readonly anchor: number
+}
+
 export interface OpenedPost extends Omit<SealedPost, 'epoch' | 'sealed'> {
   /** Undefined if the post is deleted, or does not decrypt. */
   readonly body: Uint8Array | undefined

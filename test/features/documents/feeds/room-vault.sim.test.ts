@@ -89,18 +89,34 @@ it('does not download the document when the background sync refreshes the room',
   expect(download.bytes).toBeLessThan(JUNK_BYTES / 2)
 })
 
-it('does download it in the background if the user has opened it', async () => {
-  const { scene, team, openBoard, addJunk, countDownload } = await startRoom()
-  const ada = await scene.openTab('ada')
-  const board = await openBoard(ada)
-  await ada.run(() => board.close())
+it('leaves the background sync to refresh a document that the user has opened', async () => {
+  const { scene, team, openBoard, addJunk } = await startRoom()
+  await addJunk()
+  const first = await scene.openTab('ada')
+  await openBoard(first)
+  await first.close()
   await addJunk()
 
-  const download = countDownload('ada')
-  await ada.run((waypost) => team.sdk.listDocuments(waypost))
+  const ada = await openFeedCopy(await scene.openTab('ada'))
+  await ada.tab.run((waypost) => team.sdk.listDocuments(waypost))
   await team.advance(MINUTE)
 
-  expect(download.bytes).toBeGreaterThan(JUNK_BYTES)
+  ada.tab.device.goOffline()
+  expect((await openBoard(await ada.tab.reload())).doc.getArray()).toHaveLength(2)
+})
+
+it("does not count an open feed as a check of the document's stored copy", async () => {
+  const { scene, team, openBoard, addJunk } = await startRoom()
+  await addJunk()
+  const tab = await scene.openTab('ada')
+  await openBoard(tab)
+  const readDates = () => tab.run((waypost) => team.sdk.getOpenVaults(waypost).listCheckDates())
+  await team.advance(MINUTE)
+  const before = await readDates()
+
+  await openFeedCopy(tab)
+  await team.advance(MINUTE)
+  expect(await readDates()).toEqual(before)
 })
 
 it('gives up the posts for a document that its room no longer has', async () => {

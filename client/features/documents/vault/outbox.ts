@@ -1,24 +1,23 @@
 // The pending posts of one vault, on the device and in the feeds that show them. It needs no
-// connection. vault-feeds.ts sends them.
+// connection: ../feeds/vault-feeds.ts sends them. It is here because any page that learns of the
+// user's removal must give them up, even if it has no feeds.
 //
 // 1. A post is stored on the device with its files, and stays until it is confirmed or refused.
 // 2. Any tab may send any stored post at any time. The edge recognises a repeat by its anchor, so
-//    tabs need a lock only to move that.
+//    tabs need a lock only to move that, or to refuse the post.
 // 3. A post that has left the storage is never sent again, because another tab may have refused it.
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/formats/cbor.ts'
 import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
-import type { FeedNews, OpenedPost } from '../../../../protocol/features/documents/feeds/posts.ts'
-import { type FeatureHost, loadCode, withLock } from '../../../host/index.ts'
-import { reportUncaught } from '../vault/local-vault.ts'
-import { FOLDERS } from '../vault/storage-keys.ts'
-import type { Draft } from './requests.ts'
+import type { Draft, OpenedPost } from '../../../../protocol/features/documents/feeds/posts.ts'
+import { type FeatureHost, loadCode, oncePer, withLock } from '../../../host/index.ts'
+import { reportUncaught } from './local-vault.ts'
+import { FOLDERS } from './storage-keys.ts'
 
 /** How an open feed hears from us. */
-export interface FeedView {
+export interface OutboxView {
   readonly name: string
-  onNews(news: FeedNews): void
   /** Resolves once the view shows the current pending posts, and all news so far. */
   onOutboxChange(): Promise<void>
   /** Resolves to true if the application has been told. */
@@ -34,14 +33,41 @@ export interface Pending {
   caller?: PromiseWithResolvers<number> | undefined
 }
 
+const getHeldOutboxes = oncePer(
+  (_: FeatureHost) => new Map<string, { outbox: Outbox; holds: number }>(),
+)
+
+/** A room's feeds and its document each have a vault, and share one outbox until both release it. */
+export function holdOutbox(host: FeatureHost, id: string): { outbox: Outbox; release(): void } {
+  const held = getHeldOutboxes(host)
+  const entry = held.get(id) ?? { outbox: new Outbox(host, id), holds: 0 }
+  held.set(id, entry)
+  entry.holds += 1
+
+  return { outbox: entry.outbox, release: () => void (--entry.holds === 0 && held.delete(id)) }
+}
+
+/** Gives up a vault's pending posts. `view` hears of its own, even if it has not started yet. */
+export async function refusePosts(
+  host: FeatureHost,
+  id: string,
+  error: WaypostError,
+  view?: OutboxView,
+): Promise<void> {
+  const { outbox, release } = holdOutbox(host, id)
+  if (view !== undefined) {
+    outbox.views.add(view)
+  }
+
+  await outbox.refuseAll(error).finally(release)
+}
+
 export class Outbox {
-  readonly views = new Set<FeedView>()
+  readonly views = new Set<OutboxView>()
   /** By their keys in the storage. */
   readonly pending = new Map<string, Pending>()
   /** New posts pass through here, so that none overtakes one whose files are being encrypted. */
   readonly intake = new SerialQueue()
-  /** Set once the user has lost access. It resolves when all posts have been refused. */
-  refusal: Promise<void> | undefined
 
   readonly #host: FeatureHost
   readonly #id: string
@@ -49,6 +75,7 @@ export class Outbox {
   readonly #storageTurns = new SerialQueue()
   /** A board's thousand feeds share this, or a new post would wait for a read by each. */
   #waitingLoad: Promise<void> | undefined
+  #refusing: Promise<void> | undefined
 
   constructor(host: FeatureHost, id: string) {
     this.#host = host
@@ -65,7 +92,7 @@ export class Outbox {
     return pending ? Number.parseInt(pending.key.slice(this.#folder.length), 10) : 0
   }
 
-  viewsOf(feed: string | undefined): FeedView[] {
+  #viewsOf(feed: string): OutboxView[] {
     return [...this.views].filter(({ name }) => name === feed)
   }
 
@@ -137,7 +164,7 @@ export class Outbox {
   }
 
   #notify(feed: string): Promise<unknown> {
-    return Promise.all(this.viewsOf(feed).map((view) => view.onOutboxChange()))
+    return Promise.all(this.#viewsOf(feed).map((view) => view.onOutboxChange()))
   }
 
   // ---- the end of a post ------------------------------------------------------------------------
@@ -152,48 +179,67 @@ export class Outbox {
 
   /** The post is deleted first, so that one which is reported as refused is never published. */
   async refuse(pending: Pending, error: WaypostError): Promise<void> {
-    const erase = () => this.#save(pending.key, undefined)
-
-    // Without the lock, a tab that is moving the anchor could store the post again.
-    await this.#storageTurns.run(() => withLock(this.#host.storage, this.#folder, erase))
+    await this.#erase(pending)
     await this.#report(pending, error)
   }
 
-  /** Call this when the user has lost access. It never rejects. */
+  /** Call this when the user has lost access. Calls that overlap share one run. */
   refuseAll(error: WaypostError): Promise<void> {
     const refuseEach = async () => {
       await this.intake.settled()
       await this.load()
       const fileIds = this.queue.flatMap(({ draft }) => draft.fileIds)
 
+      // If another tab has dealt with a post, it may well have been stored, so we do not report it.
       for (const pending of this.queue) {
-        await this.refuse(pending, error)
+        const wasStored = await this.#erase(pending)
+        await (wasStored ? this.#report(pending, error) : this.#reject(pending, error))
       }
 
       await this.dropFiles(fileIds)
     }
 
-    this.refusal ??= refuseEach().catch(this.#host.report.failure('giving up posts'))
-    return this.refusal
+    this.#refusing ??= refuseEach().finally(() => {
+      this.#refusing = undefined
+    })
+    return this.#refusing
+  }
+
+  /** Without the lock, a tab that is moving the anchor could store the post again. */
+  #erase({ key }: Pending): Promise<boolean> {
+    const erase = async () => {
+      const wasStored = (await this.#read(key)) !== undefined
+      await this.#save(key, undefined)
+
+      return wasStored
+    }
+
+    return this.#storageTurns.run(() => withLock(this.#host.storage, this.#folder, erase))
   }
 
   /** Deletes files that still wait on this device, without telling the edge. */
   async dropFiles(ids: readonly string[]): Promise<void> {
     if (ids.length > 0) {
-      const { dropQueuedFiles } = await loadCode(() => import('../vault/queued-files.ts'))
+      const { dropQueuedFiles } = await loadCode(() => import('./queued-files.ts'))
       await dropQueuedFiles(this.#host, this.#id, ids)
     }
   }
 
+  #reject({ key, caller, draft }: Pending, error: WaypostError): void {
+    this.pending.delete(key)
+    void this.#notify(draft.feed).then(() => caller?.reject(error))
+  }
+
   /** Tells the call of `post()` and the post's feeds. If nobody listens, it is an uncaught error. */
-  async #report({ key, caller, draft, post }: Pending, error: WaypostError): Promise<void> {
-    if (!this.pending.delete(key)) {
+  async #report(pending: Pending, error: WaypostError): Promise<void> {
+    const { key, caller, draft, post } = pending
+    if (!this.pending.has(key)) {
       return
     }
 
-    void this.#notify(draft.feed).then(() => caller?.reject(error))
+    this.#reject(pending, error)
     const told = await Promise.all(
-      this.viewsOf(draft.feed).map((view) => view.onRefused(post, error)),
+      this.#viewsOf(draft.feed).map((view) => view.onRefused(post, error)),
     )
 
     if (caller === undefined && !told.includes(true)) {
