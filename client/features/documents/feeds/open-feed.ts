@@ -43,7 +43,7 @@ import {
 } from '../../../host/index.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import { reportUncaught } from '../vault/local-vault.ts'
-import { type Outbox, refusePosts } from '../vault/outbox.ts'
+import { type Outbox, type Pending, refusePosts } from '../vault/outbox.ts'
 import { FOLDERS } from '../vault/storage-keys.ts'
 import type { VaultSource } from '../vault/vault-source.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
@@ -104,7 +104,7 @@ export class OpenFeed implements FeedView {
   #feeds: VaultFeeds | undefined
   #window: FeedWindow<Item> = { posts: [], count: 0, hasOlder: false }
   /** Our pending posts. Each is undefined until the schema has accepted it. */
-  readonly #pending = new Map<OpenedPost, Post | undefined>()
+  readonly #pending = new Map<Pending, Post | undefined>()
   /** The latest page, from the edge or from this device. We are ready once we have one. */
   #page: Omit<OpenedPage, 'posts'> | undefined
   /** The window is current for as long as these are the vault's `requests`. */
@@ -299,28 +299,35 @@ export class OpenFeed implements FeedView {
     await this.#addPending(feeds.outbox)
     this.#show()
 
-    const current = new Set(feeds.outbox.queue.map(({ post }) => post))
-    const ended = [...this.#pending.keys()].filter((post) => !current.has(post))
-    if (ended.length > 0) {
-      await this.#turns.run(() => {
-        for (const post of ended) {
-          this.#pending.delete(post)
-        }
-        this.#show()
-      })
+    const current = new Set(feeds.outbox.queue)
+    const ended = [...this.#pending.keys()].filter((pending) => !current.has(pending))
+    if (ended.length === 0) {
+      return
     }
+
+    // If the room's other vault has sent a post, our own socket may not have its news yet.
+    const isShown = ({ number = 0 }: Pending) => number <= this.#window.count
+    if (!(await this.#turns.run(() => ended.every(isShown)))) {
+      const roundTrip = ({ connection }: FeedRequests) => connection.roundTrip()
+      await feeds.keepTrying(this.#resource.closed, roundTrip).catch(() => {}) // We have closed.
+    }
+
+    await this.#turns.run(() => {
+      for (const pending of ended) {
+        this.#pending.delete(pending)
+      }
+      this.#show()
+    })
   }
 
   async #addPending({ queue }: Outbox): Promise<void> {
-    const added = queue.filter(
-      ({ draft, post }) => draft.feed === this.name && !this.#pending.has(post),
-    )
+    const added = queue.filter((each) => each.draft.feed === this.name && !this.#pending.has(each))
 
-    const add = async ({ post }: { post: OpenedPost }) => {
-      this.#pending.set(post, undefined)
-      const { shown } = await this.#toItem(post)
-      if (this.#pending.has(post) && this.#settings.pageSize > 0) {
-        this.#pending.set(post, shown)
+    const add = async (pending: Pending) => {
+      this.#pending.set(pending, undefined)
+      const { shown } = await this.#toItem(pending.post)
+      if (this.#pending.has(pending) && this.#settings.pageSize > 0) {
+        this.#pending.set(pending, shown)
       }
     }
 

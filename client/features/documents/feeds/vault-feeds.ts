@@ -47,19 +47,19 @@ export function getVaultFeeds(vault: Vault): VaultFeeds {
 /** From now on, has the client count pending posts, and send those of closed vaults. */
 export const trackPosts = oncePer((vaults: OpenVaults) => {
   const { host } = vaults
-  const listOutboxes = () => [
-    ...new Set([...vaults.vaults].flatMap((vault) => feedsByVault.get(vault)?.outbox ?? [])),
-  ]
+  const listOpen = () => [...vaults.vaults].flatMap((vault) => feedsByVault.get(vault) ?? [])
 
   extendCore(host, {
-    countPosts: () =>
-      listOutboxes().reduce((sum, each) => sum + each.intake.size + each.pending.size, 0),
+    countPosts: () => {
+      const outboxes = [...new Set(listOpen().map(({ outbox }) => outbox))]
+      return outboxes.reduce((sum, { intake, pending }) => sum + intake.size + pending.size, 0)
+    },
   })
 
   const findStranded = async () => {
-    const sending = listOutboxes()
+    const sending = listOpen().filter(({ isSending }) => isSending)
     const stored = await host.storage.list(FOLDERS.posts)
-    const isSent = (key: string) => sending.some(({ pending }) => pending.has(key))
+    const isSent = (key: string) => sending.some(({ outbox }) => outbox.pending.has(key))
 
     return stored.filter(([key]) => !isSent(key)).map(([key]) => documentIdInKey(key))
   }
@@ -194,6 +194,10 @@ export class VaultFeeds {
     if (!isAnotherWaiting) {
       void this.#runs.run(run)
     }
+  }
+
+  get isSending(): boolean {
+    return this.#runs.size > 0
   }
 
   /** Resolves once all stored posts have been sent or given up. */

@@ -29,6 +29,8 @@ export interface Pending {
   readonly post: OpenedPost
   /** As we first saw it. The storage has its current anchor. */
   readonly draft: Draft
+  /** Set once the edge has stored the post. */
+  number?: number
   /** Set while a call of `post()` waits. It gets the post's number. */
   caller?: PromiseWithResolvers<number> | undefined
 }
@@ -173,8 +175,8 @@ export class Outbox {
     await this.#storageTurns.run(() => this.#save(pending.key, undefined))
 
     this.pending.delete(pending.key)
-    await this.#notify(pending.draft.feed)
-    pending.caller?.resolve(number)
+    pending.number = number
+    void this.#notify(pending.draft.feed).then(() => pending.caller?.resolve(number))
   }
 
   /** The post is deleted first, so that one which is reported as refused is never published. */

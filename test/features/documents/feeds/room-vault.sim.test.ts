@@ -1,6 +1,6 @@
 // Tests that the feeds of a room get nothing of its document, and what they still get.
 
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { openFeedCopy } from '../../../contract/documents/feed-copy.ts'
 import { DAY, HOUR, MINUTE, type Tab } from '../../../sim/clients/team.ts'
 import { Scene, type SceneOptions } from '../scene.ts'
@@ -164,6 +164,37 @@ it.for([
   }
 
   expect(urls.filter((url) => url.includes(`/v1/documents/${scene.id}?`))).toHaveLength(count)
+})
+
+describe("beside a feed of the room's document", () => {
+  async function openBoth(options?: SceneOptions) {
+    const { scene, team, openBoard } = await startRoom(options)
+    const tab = await scene.openTab('ada')
+    const comments = await openFeedCopy(tab, { name: 'comments', document: await openBoard(tab) })
+
+    return { scene, team, tab, comments, chat: await openFeedCopy(tab) }
+  }
+
+  it.for([1, 2, 3])('shows a post until and after it is stored (seed %i)', async (seed) => {
+    const { team, chat } = await openBoth({ seed })
+    team.edge.restart(0)
+    const seen: string[] = []
+    chat.feed.on('change', () => seen.push(chat.texts.join()))
+
+    await chat.post('Hi')
+    expect(seen).toEqual(['Hi?', 'Hi'])
+  })
+
+  it('sends the post of a chat that has closed', async () => {
+    const { scene, tab, comments, chat } = await openBoth()
+    await comments.run((feed) => feed.close())
+    tab.device.goOffline()
+    await chat.queue('late')
+    await chat.run((feed) => feed.close())
+
+    tab.device.goOnline()
+    await (await openFeedCopy(await scene.openTab('bob'))).expectTexts(['late'])
+  })
 })
 
 it('shows new rights while it stays open', async () => {
