@@ -74,7 +74,9 @@ export async function playClients(seed: number, print?: (line: string) => void):
  * Node keeps a result of `AbortSignal.any()` alive for as long as it has a listener, and with it
  * every page that a schedule has crashed. At a megabyte each, a long run would run out of memory.
  */
-async function withoutLeftoverListeners<Result>(work: () => Promise<Result>): Promise<Result> {
+export async function withoutLeftoverListeners<Result>(
+  work: () => Promise<Result>,
+): Promise<Result> {
   const { any } = AbortSignal
   const combined: WeakRef<AbortSignal>[] = []
 

@@ -2,6 +2,7 @@
 // `npm test` replays.
 
 import { readFileSync, writeFileSync } from 'node:fs'
+import { withoutLeftoverListeners } from '../../../sim/clients/schedules.ts'
 import type { LongRun } from '../../../support/long-run.ts'
 import { playDocumentSchedule } from './schedule.ts'
 
@@ -19,7 +20,8 @@ export const schedules: LongRun = {
 
     for (let seed = first; seed < first + size; seed++) {
       try {
-        for (const [name, count] of Object.entries(await playDocumentSchedule(seed))) {
+        const result = await withoutLeftoverListeners(() => playDocumentSchedule(seed))
+        for (const [name, count] of Object.entries(result)) {
           counts[name] = (counts[name] ?? 0) + count
         }
       } catch (error) {
