@@ -112,6 +112,7 @@ export {
   requireSubtle,
   watchNetwork,
 } from '../core/base/platform.ts'
+export { holdBackgroundSockets, startAfterVisible } from './socket-order.ts'
 
 // Storage, and what the tabs of one identity share.
 export {

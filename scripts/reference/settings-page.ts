@@ -24,7 +24,7 @@ in \`ROOM_TOKENS_PER_SECOND\` are those of a token bucket, and are unrelated to 
 
 /** The settings that an operator needs, by topic. */
 const OPERATOR_SETTINGS = {
-  'What the edge serves': ['FEATURES', 'NETWORKS', 'ORIGINS', 'EDGE_ORIGINS', 'ROOM_REGION'],
+  'What the edge serves': ['FEATURES', 'NETWORKS', 'ORIGINS', 'EDGE_ORIGINS', 'REGION'],
   Logins: ['TOKEN_JWKS_URL', 'TOKEN_AUDIENCE', 'ACCESS_LEASE_MS', 'BACKEND_KEY_VERSION'],
   'Your server': ['DOCUMENT_WEBHOOK_URL'],
   'Direct connections': ['ICE_SERVERS', 'TURN_KEY_ID', 'TURN_URLS'],

@@ -119,8 +119,8 @@ export const SETTINGS = {
   ...ROOM_SETTINGS,
 
   // What clients connect to.
-  ROOM_REGION: text<string>(
-    'Region in which new rooms are created, as a location hint such as `weur`. By default, a room is created near its first member',
+  REGION: text<string>(
+    "Region in which rooms and the edge's services are created, as a location hint such as `weur`. Set it before the first request, because they never move. By default, each is created near its first caller",
     {
       default: '',
       requirement: `must be one of ${REGIONS.join(', ')}`,

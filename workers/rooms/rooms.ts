@@ -4,6 +4,7 @@
 import { concat } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
+import { inOwnRegion } from '../../protocol/core/edge/regions.ts'
 import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { encodeOrigin, GROUP_PREFIX, toGridCell } from '../../protocol/rooms/origin.ts'
 import {
@@ -97,13 +98,8 @@ async function hashProvider(c: EdgeContext, asn: number): Promise<number> {
   return (high << 16) | (middle << 8) | low
 }
 
-/**
- * Cloudflare reads the location hint only when it creates the object. Without a hint, the room is
- * created near its first member.
- */
 function getRoom(c: RoomContext): RoomStub {
-  const locationHint = c.get('settings').ROOM_REGION
   const { room } = c.req.valid('param')
   const name = roomObjectName(c.get('network'), room, c.req.valid('query').tag)
-  return c.env.ROOMS.getByName(name, locationHint === '' ? undefined : { locationHint })
+  return c.env.ROOMS.getByName(name, inOwnRegion(c.env))
 }

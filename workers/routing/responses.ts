@@ -24,7 +24,8 @@ import { METHODS } from './request-filter.ts'
  * our header would override the site's.
  */
 const COMMON_HEADERS = {
-  'Access-Control-Expose-Headers': 'X-Request-Id,Retry-After,X-Expires-At,ETag',
+  'Access-Control-Expose-Headers':
+    'X-Request-Id,Retry-After,X-Expires-At,ETag,Waypost-Pass,Waypost-Challenge',
   'Cache-Control': 'no-store',
   'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
   'Cross-Origin-Resource-Policy': 'cross-origin',

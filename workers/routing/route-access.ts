@@ -10,6 +10,7 @@ import {
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts'
 import type { Pass } from '../../protocol/core/admission/pass.ts'
+import { PASS_HEADERS } from '../../protocol/core/admission/pass-request.ts'
 import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import {
@@ -35,7 +36,7 @@ import { findBan, findRevocation } from '../core/feature-hooks.ts'
 import { counters } from '../core/metrics/counters.ts'
 import { NO_LABELS } from '../core/metrics/prometheus.ts'
 import { getPayer } from '../core/payments.ts'
-import { type RequestRefusal, refuseWith } from '../core/refusal.ts'
+import { isUpgrade, type RequestRefusal, refuseWith } from '../core/refusal.ts'
 import { takePeerToken } from '../rate-limit/rate-limit.ts'
 
 /**
@@ -149,7 +150,7 @@ function authenticate(
   // A route that declares the status 101 (Switching Protocols) is a WebSocket.
   return 101 in route.responses
     ? authenticateSocket(c, expectedPeer, c.req.param('room'))
-    : authenticateRequest(c, expectedPeer)
+    : authenticateRequest(c, expectedPeer, rule.issuesPass)
 }
 
 function isRefusal(result: AuthenticatedPeer | RequestRefusal): result is RequestRefusal {
@@ -157,9 +158,14 @@ function isRefusal(result: AuthenticatedPeer | RequestRefusal): result is Reques
 }
 
 function recordAdmission(c: EdgeContext, pass: Pass, lease: Lease | undefined): void {
-  // `authenticateSocket` sets `newPass` if it has issued a new client's pass during the upgrade.
-  if (c.get('newPass') !== undefined) {
+  // A pass that was issued during the authentication leaves the edge only now that its owner is
+  // admitted. A socket's object sends it in its welcome.
+  const newPass = c.get('newPass')
+  if (newPass !== undefined) {
     counters.passesIssued.add(NO_LABELS)
+    if (!isUpgrade(c.req.raw)) {
+      c.header(PASS_HEADERS.pass, newPass)
+    }
   }
 
   // If the token can be revoked later, `findRevocation` has described it in `tokenInfo`. The

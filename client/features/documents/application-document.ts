@@ -43,6 +43,7 @@ import { DocumentPresence } from './peers/presence.ts'
 import type { Replica } from './replica.ts'
 import { readStoredContent } from './storage/stored-copy.ts'
 import type { DocumentTarget } from './vault/document-url.ts'
+import { FirstView } from './vault/first-view.ts'
 import { openVaultChannel, reportUncaught, type VaultStore } from './vault/local-vault.ts'
 import type { OpenVaults } from './vault/open-vaults.ts'
 import { derivePasswordSeed, toShortcutKey } from './vault/storage-keys.ts'
@@ -118,6 +119,7 @@ export class ApplicationDocument implements VaultSource {
   readonly target: DocumentTarget
   readonly resource: Resource<PrivateDocumentEvents>
   readonly local: LocalDocument
+  readonly firstView: FirstView
   readonly presence = new DocumentPresence()
 
   /** `status` also fires after the first stage of closing, unlike the resource's events. */
@@ -162,9 +164,15 @@ export class ApplicationDocument implements VaultSource {
     this.target = target
     this.resource = resource
     this.local = new LocalDocument(settings.doc)
+    this.firstView = new FirstView(waypost, resource.closed)
     this.waypost = waypost
     this.#settings = settings
     this.#reported = this.#reportedFields
+
+    // An unlisted document is the application's own bookkeeping, which no user is looking at.
+    if (settings.listed) {
+      this.firstView.show()
+    }
 
     const { local } = this
     local.vault.onChange = this.#update
@@ -306,6 +314,11 @@ export class ApplicationDocument implements VaultSource {
       await this.#loadEarly()
     }
 
+    // With no stored copy to show, the download competes with nothing. `#findKey` reports a failure.
+    if (this.#earlyStorage === undefined && typeof location !== 'undefined') {
+      loadEngine().catch(() => {})
+    }
+
     await clientReady
     if (this.#earlyStorage !== undefined && this.#earlyStorage.identityId !== waypost.id) {
       throw new WaypostError('identity-conflict', 'the document was opened for another identity', {
@@ -323,13 +336,7 @@ export class ApplicationDocument implements VaultSource {
       })
     }
 
-    const { replica, admit } = await code.openReplica(
-      vaults,
-      found,
-      this.#settings,
-      local,
-      this.presence,
-    )
+    const { replica, admit } = await code.openReplica(vaults, found, this.#settings, this)
     const { vault } = replica
     this.vault = vault
     vault.events.add('status', () => {

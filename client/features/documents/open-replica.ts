@@ -10,6 +10,7 @@ import type { DocumentPresence } from './peers/presence.ts'
 import { Replica } from './replica.ts'
 import type { FoundDocument } from './vault/access.ts'
 import type { DocumentTarget } from './vault/document-url.ts'
+import type { FirstView } from './vault/first-view.ts'
 import type { OpenVaults } from './vault/open-vaults.ts'
 import { applyAsEdit, buildUpdate, type Doc, hasContent, onNextEdit } from './yjs.ts'
 
@@ -26,6 +27,13 @@ export interface OpenSettings {
   readonly listed: boolean
 }
 
+/** What the application's document has before its replica starts. */
+interface DocumentParts {
+  readonly local: LocalDocument
+  readonly presence: DocumentPresence
+  readonly firstView: FirstView
+}
+
 /**
  * Starts the replica of a document that the application has opened. `admit` resolves once we know
  * that we are a member, and rejects if the edge says otherwise.
@@ -34,8 +42,7 @@ export async function openReplica(
   vaults: OpenVaults,
   { access, origin, wasDeleted }: FoundDocument,
   { schema, initial, listed }: OpenSettings,
-  local: LocalDocument,
-  presence: DocumentPresence,
+  { local, presence, firstView }: DocumentParts,
 ): Promise<{ replica: Replica; admit(signal: AbortSignal): Promise<void> }> {
   const { host } = vaults
   const initialUpdate = initial && !wasDeleted && (await buildInitialUpdate(host, initial))
@@ -53,7 +60,7 @@ export async function openReplica(
   const { id, connectionId, userId } = host.waypost
   presence.identify({ id, connectionId, userId })
 
-  const waitForAdmission = vaults.open(vault, () => {
+  const waitForAdmission = vaults.open(vault, firstView, () => {
     const bytes = local.copy.rows.reduce((sum, { update }) => sum + update.length, 0)
     return { ...origin, schema, isUnlisted: !listed, bytes }
   })

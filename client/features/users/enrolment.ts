@@ -232,7 +232,10 @@ export class Enroller {
     }
 
     const headers = deviceHeaders(await this.#users.deviceCredentials())
-    const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken }
+
+    // Later visits enrol while their sockets open, and then share one request for a pass with them.
+    const obtainsPass = hasToken && !this.#isListed
+    const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken, obtainsPass }
 
     const { user } = await requestDirectory<EnrolmentAnswer>(edge, 'v1/users/me', init)
     if (user !== undefined) {

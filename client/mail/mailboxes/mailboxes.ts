@@ -43,6 +43,7 @@ import {
   nowMs,
   setAlarm,
   setLeaseAlarm,
+  startAfterVisible,
   watchNetwork,
 } from '../../host/index.ts'
 import { PrekeyPublisher } from '../keys/prekeys.ts'
@@ -453,7 +454,7 @@ class OwnMailbox {
 
     const client = this.#createClient(socket)
     this.#connection = { socket, client }
-    socket.start()
+    startAfterVisible(this.#host.waypost, () => socket.start())
   }
 
   onNetworkChange(): void {

@@ -26,6 +26,9 @@ import { CHALLENGE_BYTES, CLIENT_SCOPE, PROOF_OF_WORK_PUZZLES } from './limits.t
 /** The socket binding of a request that does not open a socket. */
 export const NO_SOCKET = /* @__PURE__ */ new Uint8Array()
 
+/** The response to a request that had a pass request in place of its pass may have one of these. */
+export const PASS_HEADERS = { pass: 'Waypost-Pass', challenge: 'Waypost-Challenge' } as const
+
 /** Returns the part of a request that binds it to the socket of one room. */
 export function roomSocketBinding(room: string, session: Uint8Array): Uint8Array {
   return concat([session, utf8(room)])

@@ -10,6 +10,20 @@ export function isRegion(text: string): text is Region {
   return (REGIONS as readonly string[]).includes(text)
 }
 
+export interface RegionEnv {
+  readonly REGION?: string | undefined
+}
+
+/**
+ * Returns the options for the stub of a room or a service, with the operator's `REGION`. Cloudflare
+ * reads the hint only when it creates the object, which otherwise stays near its first caller.
+ */
+export function inOwnRegion({
+  REGION = '',
+}: RegionEnv): { readonly locationHint: Region } | undefined {
+  return isRegion(REGION) ? { locationHint: REGION } : undefined
+}
+
 interface Coordinates {
   readonly latitude: number
   readonly longitude: number

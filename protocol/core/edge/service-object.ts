@@ -4,13 +4,16 @@
 
 import { hash } from '../base/rendezvous-hash.ts'
 import { findQuotaProblem } from './allowance/quota.ts'
+import { inOwnRegion, type Region, type RegionEnv } from './regions.ts'
 
 export interface ServiceStub {
   run(method: string, args: readonly unknown[]): Promise<unknown>
 }
 
-export interface ServiceEnv {
-  readonly SERVICE_OBJECTS: { getByName(name: string): ServiceStub }
+export interface ServiceEnv extends RegionEnv {
+  readonly SERVICE_OBJECTS: {
+    getByName(name: string, options?: { readonly locationHint: Region }): ServiceStub
+  }
 }
 
 /** The methods of a service as seen by remote callers, for whom every method is asynchronous. */
@@ -42,7 +45,7 @@ export function serviceClient<Service>(
       }
 
       return (...args: readonly unknown[]) => {
-        const answer = env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
+        const answer = env.SERVICE_OBJECTS.getByName(objectName, inOwnRegion(env)).run(method, args)
         return Promise.resolve(answer).catch((error: unknown) => {
           throw blameService(error, objectName)
         })

@@ -10,11 +10,16 @@ import { SIZES } from '../../core/crypto/suite.ts'
 
 /**
  * Prefix of the subprotocol that holds the first `read` frame, in base64url. Sending that frame
- * with the upgrade request saves a round trip.
+ * with the upgrade request saves a round trip. Further such subprotocols may hold `readFeed` frames.
  */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**
- * Headers in which the Worker passes the first frame, the document's validated id and the client's
+ * How many pages of feeds a client requests at once, and so with the upgrade. The edge closes a
+ * socket that leaves too many bytes unread.
+ */
+export const FEED_PAGES_IN_FLIGHT = 4
+/**
+ * Headers in which the Worker passes the first frames, the document's validated id and the client's
  * authenticated connection id to the Durable Object. The object cannot take the document's id from
  * the URL, because a URL can encode the same id in several ways.
  */

@@ -72,7 +72,7 @@ const CHECKS: Readonly<Record<string, Check>> = {
   'link latency': {
     goal: `p95 below ${GOALS.linkRttMs} ms inside each region`,
     advice:
-      'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
+      'Relayed links take a detour through their room. Set up TURN, and check that REGION is near your users.',
     evaluate: checkLinkLatency,
   },
   loss: {

@@ -1,4 +1,4 @@
-// Tests the ROOM_REGION setting. The local runtime has only one region, so the test checks the
+// Tests the REGION setting. The local runtime has only one region, so the test checks the
 // location hint that the Worker passes.
 
 import { expect, it } from 'vitest'
@@ -10,13 +10,13 @@ import { askWith, roomObject } from './rooms.edge.ts'
 it.each([
   ['apac', { locationHint: 'apac' }],
   ['', undefined],
-])('with ROOM_REGION set to "%s", the room is requested with %j', async (ROOM_REGION, expected) => {
+])('with REGION set to "%s", the room is requested with %j', async (REGION, expected) => {
   const asked: unknown[] = []
   const getByName = (_: string, options: unknown) => asked.push(options) && roomObject('region')
   const headers = {
     Upgrade: 'websocket',
     'Sec-WebSocket-Protocol': (await createSubprotocols(createJoinFrame())).join(', '),
   }
-  await askWith({ ROOM_REGION, ROOMS: { getByName } }, `${ORIGIN}/v1/rooms/region`, { headers })
+  await askWith({ REGION, ROOMS: { getByName } }, `${ORIGIN}/v1/rooms/region`, { headers })
   expect(asked).toEqual([expected])
 })

@@ -12,6 +12,7 @@ import type { AttachmentAddress } from '../../../protocol/features/attachments/r
 import { deriveCatalogueId } from '../../../protocol/features/documents/crypto/document-id.ts'
 import {
   DOCUMENT_HEADERS,
+  FEED_PAGES_IN_FLIGHT,
   READ_SUBPROTOCOL_PREFIX,
 } from '../../../protocol/features/documents/frames.ts'
 import {
@@ -112,13 +113,13 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
 }
 
 /**
- * Passes the upgrade to the document's object. The client's first `read` frame travels in a
- * subprotocol, which saves a round trip.
+ * Passes the upgrade to the document's object. The client's first reads travel in
+ * subprotocols, which saves round trips.
  */
 async function openLog(c: DocumentContext): Promise<Response> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
-  const [encodedRead] = valuesWithPrefix(offered, READ_SUBPROTOCOL_PREFIX)
-  if (encodedRead === undefined) {
+  const reads = valuesWithPrefix(offered, READ_SUBPROTOCOL_PREFIX)
+  if (reads.length === 0 || reads.length > 1 + FEED_PAGES_IN_FLIGHT) {
     return refuseUpgrade(c.req.raw, 'bad-request')
   }
 
@@ -129,7 +130,7 @@ async function openLog(c: DocumentContext): Promise<Response> {
   const headers = {
     [DOCUMENT_HEADERS.id]: id,
     [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
-    [DOCUMENT_HEADERS.read]: encodedRead,
+    [DOCUMENT_HEADERS.read]: reads.join(),
   }
 
   return getRequestedLog(c).fetch(await socketRequest(c, headers))

@@ -4,6 +4,7 @@ import * as v from 'valibot'
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { inOwnRegion } from '../../../protocol/core/edge/regions.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { ATTACHMENT_ID_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import {
@@ -162,8 +163,8 @@ const onlineRoute: Route = route({
   responses: { 200: s.json('Each user once, in the order of joining', v.array(OnlineUser)) },
   async handler(c) {
     const { room } = c.req.valid('json')
-    const roomObject = c.env.ROOMS.getByName(roomObjectName(c.get('network'), room))
-    const members = await roomObject.listConnected()
+    const name = roomObjectName(c.get('network'), room)
+    const members = await c.env.ROOMS.getByName(name, inOwnRegion(c.env)).listConnected()
 
     // A user with several tabs or devices is listed once, in the position of the first and with the
     // peer id of the last. Guests have no user id, so we tell them apart by their peer ids.

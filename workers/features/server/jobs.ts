@@ -2,6 +2,7 @@
 
 import type { BackendMember } from '../../../durable-objects/features/server/index.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import { inOwnRegion } from '../../../protocol/core/edge/regions.ts'
 import {
   decodeJobResult,
   encodeJob,
@@ -21,7 +22,9 @@ interface BackendEnv extends Env {
  */
 export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array> {
   const { BACKENDS } = c.get('unguardedEnv') as BackendEnv
-  return BACKENDS.getByName(roomObjectName(c.get('network'), 'backend')).run(job)
+  const name = roomObjectName(c.get('network'), 'backend')
+
+  return BACKENDS.getByName(name, inOwnRegion(c.env)).run(job)
 }
 
 /** Has the backend do a job for a route. Rejects with the job's `WaypostError`. */

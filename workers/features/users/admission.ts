@@ -18,6 +18,7 @@ import {
   currentUserState,
   getDirectoryShard,
   invalidateCachedUser,
+  keepOwnRead,
 } from './directory.ts'
 
 /**
@@ -87,6 +88,9 @@ async function lookUpCaller(c: EdgeContext, userId: string, callerId: PeerId) {
     currentUserState(c, userId),
     getDirectoryShard(c, callerId).claimant(callerId),
   ])
+
+  // Only a delay that the caller can cause calls for a second read, and the other shard's is none.
+  keepOwnRead(c, state)
   return { state, isUnclaimed: claimant === undefined }
 }
 

@@ -65,9 +65,14 @@ export async function currentUserState(c: EdgeContext, userId: string): Promise<
 
   invalidateCachedUser(c, userId)
   const state = await cachedUserState(c, userId)
-  ownReads.set(c.req.raw, { state, atMs: Date.now() })
+  keepOwnRead(c, state)
 
   return state
+}
+
+/** Lets the request use this state, which it has read itself, for a moment from now. */
+export function keepOwnRead(c: EdgeContext, state: UserState): void {
+  ownReads.set(c.req.raw, { state, atMs: Date.now() })
 }
 
 function readCached<Value>(

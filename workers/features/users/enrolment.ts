@@ -66,7 +66,7 @@ const responses = {
 export const enrolmentRoutes: Routes = {
   'PUT /v1/users/me': route({
     summary: "Enrol the caller's identity and device for the user that its token names",
-    access: AUTHENTICATED,
+    access: { ...AUTHENTICATED, issuesPass: true },
     query: { network: s.network },
     headers: {
       [DEVICE_KEY_HEADER]: s.described(

@@ -47,7 +47,7 @@ import { type Outbox, type Pending, refusePosts } from '../vault/outbox.ts'
 import { FOLDERS } from '../vault/storage-keys.ts'
 import type { VaultSource } from '../vault/vault-source.ts'
 import type { FeedEvents, Post, PostOptions } from './api.ts'
-import { createDraft, type FeedRequests, refusalError } from './requests.ts'
+import { createDraft, type FeedRequests, newestPageFrame, refusalError } from './requests.ts'
 import { loadVaultCode } from './room-vault.ts'
 import { type FeedView, getVaultFeeds, trackPosts, type VaultFeeds } from './vault-feeds.ts'
 
@@ -119,6 +119,11 @@ export class OpenFeed implements FeedView {
     this.#source = source
     this.#resource = resource
     this.#settings = settings
+
+    // A feed without a page is a badge, which can wait.
+    if (settings.pageSize > 0) {
+      source.firstView.show(newestPageFrame(this.name, settings.pageSize))
+    }
 
     resource.timeoutError = () => source.resource.error ?? source.vault?.connectionError
     this.#started = this.#start()

@@ -24,14 +24,14 @@ import {
   TAG_BYTES,
   WRITE_OUTCOME,
 } from '../../../../protocol/features/documents/feeds/posts.ts'
-import { documentFrame } from '../../../../protocol/features/documents/frames.ts'
+import {
+  documentFrame,
+  FEED_PAGES_IN_FLIGHT,
+} from '../../../../protocol/features/documents/frames.ts'
 import { problemError, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
 import { wallClockMs } from '../../../host/index.ts'
 import type { LogConnection } from '../vault/connection.ts'
 import type { Membership } from '../vault/membership.ts'
-
-/** Further pages wait, because the edge closes a socket that leaves too many bytes unread. */
-const PAGES_IN_FLIGHT = 4
 
 const REFUSALS = {
   'read-only': ['read-only', 'this user may only read the feed', 'Check `feed.canPost` first.'],
@@ -60,12 +60,17 @@ export function createDraft(fields: Omit<Draft, 'tag' | 'createdAtMs'>): Draft {
   return { ...fields, tag, createdAtMs: wallClockMs() }
 }
 
+/** Returns the request with which a feed begins to read. */
+export function newestPageFrame(feed: string, pageSize: number): Uint8Array {
+  return documentFrame('readFeed', 0, encode(FEED_READ, { feed, before: NEWEST, limit: pageSize }))
+}
+
 export class FeedRequests {
   readonly connection: LogConnection
   readonly #members: Membership
   /** A member forgets its keys while it fetches newer ones, but our pages must still decrypt. */
   readonly epochs: Membership['epochs']
-  readonly #lanes = Array.from({ length: PAGES_IN_FLIGHT }, () => new SerialQueue())
+  readonly #lanes = Array.from({ length: FEED_PAGES_IN_FLIGHT }, () => new SerialQueue())
   #self: Author | undefined
 
   constructor(connection: LogConnection, members: Membership) {

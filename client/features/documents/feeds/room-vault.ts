@@ -16,6 +16,7 @@ import {
   type Waypost,
 } from '../../../host/index.ts'
 import type { DocumentTarget } from '../vault/document-url.ts'
+import { FirstView } from '../vault/first-view.ts'
 import type { Vault } from '../vault/vault.ts'
 import { preload, type VaultSource } from '../vault/vault-source.ts'
 
@@ -50,6 +51,7 @@ class RoomVault implements VaultSource {
   readonly waypost: Waypost
   readonly target: DocumentTarget
   readonly resource: Resource<HandleEvents>
+  readonly firstView: FirstView
   readonly whenAdmitted: VaultSource['whenAdmitted']
   vault: Vault | undefined
 
@@ -59,9 +61,15 @@ class RoomVault implements VaultSource {
     this.waypost = waypost
     this.target = target
     this.resource = resource
+    this.firstView = new FirstView(waypost, resource.closed)
     this.whenAdmitted = orAborted(this.#admitted.promise, resource.closed)
 
     resource.onEnd = () => this.vault?.close()
+
+    // The code downloads while the client starts. After a failure, `start` tries again.
+    if (typeof location !== 'undefined') {
+      loadVaultCode().catch(() => {})
+    }
   }
 
   /** Call this once the client is ready. */
@@ -80,7 +88,7 @@ class RoomVault implements VaultSource {
     }
 
     this.vault = vault
-    const waitForAdmission = vaults.open(vault, () => found.origin)
+    const waitForAdmission = vaults.open(vault, this.firstView, () => found.origin)
     vault.watchStatus(() => this.#showStatus(vault))
 
     await waitForAdmission(resource.closed)

@@ -24,6 +24,7 @@ import {
   type DocumentFrame,
   documentFrame,
   ENTRY_LIST,
+  FEED_PAGES_IN_FLIGHT,
   type LogPage,
   parseDocumentFrame,
   READ_SUBPROTOCOL_PREFIX,
@@ -34,6 +35,7 @@ import { type Refusal, SyncFailure } from '../../../../protocol/features/documen
 import { countTokens, REQUEST_RATE } from '../../../../protocol/features/documents/socket-rate.ts'
 import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
 import { type EdgeAccess, type FeatureSocket, nowMs } from '../../../host/index.ts'
+import type { FirstView } from './first-view.ts'
 import type { Membership } from './membership.ts'
 
 const PING_INTERVAL_MS = 10_000
@@ -48,6 +50,9 @@ const TEMPORARY_ENDS: readonly SocketEnd[] = ['superseded', 'pass-refused']
  * that unread. It tolerates only the smaller number while many clients download slowly.
  */
 const PARTS_IN_FLIGHT = { usually: 8, afterInterruption: 2 } as const
+
+/** These frames mean that a feed's posts, or our rights to it, may have changed. */
+const OUTDATING_FRAMES = ['feedNews', 'page', 'denied', 'self']
 
 export interface LogListener {
   /** Called for each attempt to connect. Returns its first frame, which is a `read`. */
@@ -66,10 +71,11 @@ export interface LogSocket {
   close(): void
 }
 
-/** Opens the socket to a document's log. The first frame travels in the handshake. */
+/** Opens the socket to a document's log. The first reads travel in the handshake. */
 export function openLogSocket(
   edge: EdgeAccess,
   members: Membership,
+  firstView: FirstView,
   listener: LogListener,
 ): LogSocket {
   const { id, room, tokenScope } = members
@@ -87,9 +93,10 @@ export function openLogSocket(
 
     subprotocols: (_pass, joinSubprotocols) => {
       connection = new LogConnection(members, socket, connection)
-      const firstFrame = listener.onAttempt(connection)
+      const logRead = toBase64url(listener.onAttempt(connection))
+      const reads = [logRead, ...connection.expectAnswers(firstView.takeReads())]
 
-      return [...joinSubprotocols, READ_SUBPROTOCOL_PREFIX + toBase64url(firstFrame)]
+      return [...joinSubprotocols, ...reads.map((read) => READ_SUBPROTOCOL_PREFIX + read)]
     },
 
     onMessage: (bytes) => {
@@ -119,7 +126,7 @@ export function openLogSocket(
       }),
   })
 
-  socket.start()
+  firstView.startInTurn(() => socket.start())
 
   return {
     get cause() {
@@ -172,6 +179,9 @@ export class LogConnection {
   /** The edge answers requests in their order. */
   readonly #requests: PromiseWithResolvers<Response>[] = []
 
+  /** The requests that went with the handshake, by their frames, until they are used or outdated. */
+  readonly #earlyRequests = new Map<string, PromiseWithResolvers<Response>>()
+
   /** Our copy of the edge's token bucket for this socket, and the requests that wait for it. */
   #bucket = FULL_BUCKET
   readonly #paced = { counts: new SerialQueue(), others: new SerialQueue() }
@@ -217,6 +227,7 @@ export class LogConnection {
   /** Rejects the requests in flight, and all later ones. */
   close(): void {
     this.isOpen = false
+    this.#earlyRequests.clear()
     for (const request of this.#requests.splice(0)) {
       request.reject(new SyncFailure())
     }
@@ -230,6 +241,30 @@ export class LogConnection {
     if (kind === 'page' || kind === 'denied') {
       this.#isReading = false
     }
+
+    // An answer that is still to come is newer than this frame.
+    for (const [key, request] of OUTDATING_FRAMES.includes(kind) ? this.#earlyRequests : []) {
+      if (!this.#requests.includes(request)) {
+        this.#earlyRequests.delete(key)
+      }
+    }
+  }
+
+  /**
+   * Prepares to send `readFeed` frames with the handshake, and returns those that fit, in base64url.
+   * `request` later answers each of them once without asking the edge.
+   */
+  expectAnswers(frames: readonly Uint8Array[]): string[] {
+    const keys = [...new Set(frames.map(toBase64url))].slice(0, FEED_PAGES_IN_FLIGHT)
+
+    for (const key of keys) {
+      const request = Promise.withResolvers<Response>()
+      request.promise.catch(() => {}) // Nobody may ever ask for it.
+      this.#requests.push(request)
+      this.#earlyRequests.set(key, request)
+    }
+
+    return keys
   }
 
   /**
@@ -253,6 +288,12 @@ export class LogConnection {
     const parsed = parseDocumentFrame(frame) as DocumentFrame
     const request = Promise.withResolvers<Response>()
 
+    // The edge refuses an early read if we were not a member yet.
+    const early = parsed.kind === 'readFeed' && this.#takeEarlyAnswer(frame)
+    if (early && (await early).result === 'ok') {
+      return early
+    }
+
     const sendWhenAllowed = async () => {
       const permit = take(this.#bucket, REQUEST_RATE, countTokens(parsed), nowMs())
       if (!permit.ok && this.isOpen) {
@@ -268,6 +309,14 @@ export class LogConnection {
     const queue = this.#paced[parsed.kind === 'countFeed' ? 'counts' : 'others']
     queue.run(sendWhenAllowed).catch(request.reject)
     return request.promise
+  }
+
+  #takeEarlyAnswer(frame: Uint8Array): Promise<Response> | undefined {
+    const key = toBase64url(frame)
+    const request = this.#earlyRequests.get(key)
+    this.#earlyRequests.delete(key)
+
+    return request?.promise
   }
 
   #throwIfClosed(): void {

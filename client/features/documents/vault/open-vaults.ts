@@ -29,6 +29,7 @@ import {
 import { type DocumentAccess, type FoundDocument, findRoom, getDocumentEdge } from './access.ts'
 import type { DocumentTarget } from './document-url.ts'
 import { deleteUnusedLogs, hasStoredLog, tryToErase } from './erasures.ts'
+import type { FirstView } from './first-view.ts'
 import { LocalVault, readStoredVault, type VaultStore } from './local-vault.ts'
 import { Membership } from './membership.ts'
 import { type CatalogueNote, CatalogueNotes } from './notes.ts'
@@ -168,13 +169,13 @@ export class OpenVaults {
   }
 
   /** Connects a vault to the edge, and records on this device what becomes of it. */
-  start(vault: Vault): void {
+  start(vault: Vault, firstView?: FirstView): void {
     this.vaults.add(vault)
     vault.signal.addEventListener('abort', () => this.vaults.delete(vault))
 
     this.#recordStatus(vault)
     this.#watchForLoss(vault)
-    vault.connect()
+    vault.connect(firstView)
   }
 
   /**
@@ -273,7 +274,11 @@ export class OpenVaults {
    * Starts a vault that the application has opened. `describe` returns what the catalogue should
    * say about it. The result waits until we know that we are a member, and rejects if we are not.
    */
-  open(vault: Vault, describe: () => CatalogueNote): (signal: AbortSignal) => Promise<void> {
+  open(
+    vault: Vault,
+    firstView: FirstView,
+    describe: () => CatalogueNote,
+  ): (signal: AbortSignal) => Promise<void> {
     const { access, members } = vault
 
     // The catalogue is told once we know our role, and again at the end, when the size is known.
@@ -292,7 +297,7 @@ export class OpenVaults {
       }
     }
 
-    this.start(vault)
+    this.start(vault, firstView)
     noteOpening()
     vault.signal.addEventListener('abort', noteOpening)
 

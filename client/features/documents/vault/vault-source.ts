@@ -4,6 +4,7 @@
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { loadCode, type Waypost, withDownloadTimeout } from '../../../host/index.ts'
 import type { DocumentTarget } from './document-url.ts'
+import type { FirstView } from './first-view.ts'
 import type { OpenVaults } from './open-vaults.ts'
 import type { Vault } from './vault.ts'
 
@@ -12,6 +13,7 @@ export interface VaultSource {
   readonly waypost: Waypost
   readonly target: DocumentTarget
   readonly resource: { readonly error: WaypostError | undefined; readonly closed: AbortSignal }
+  readonly firstView: FirstView
 
   /** Undefined until it has been loaded from this device. */
   readonly vault: Vault | undefined

@@ -33,6 +33,7 @@ import {
 } from '../../../host/index.ts'
 import { type DocumentAccess, getDocumentEdge } from './access.ts'
 import { type LogConnection, type LogSocket, openLogSocket } from './connection.ts'
+import { FirstView } from './first-view.ts'
 import { type LocalVault, reportUncaught } from './local-vault.ts'
 import type { Membership } from './membership.ts'
 import type { QueuedFiles } from './queued-files.ts'
@@ -134,6 +135,7 @@ export class Vault {
 
   readonly #runner: MachineRunner<SyncInput, SyncEffect>
   readonly #lifetime = new AbortController()
+  #firstView: FirstView
   #socket: LogSocket | undefined
   #closing: Promise<void> | undefined
 
@@ -145,6 +147,7 @@ export class Vault {
     this.members = members
     this.local = local
     this.reader = reader
+    this.#firstView = new FirstView(host.waypost)
 
     this.machine = new SyncMachine({
       members,
@@ -166,8 +169,10 @@ export class Vault {
     }
   }
 
-  connect(): void {
+  /** Without a `firstView`, the vault is background work. */
+  connect(firstView = this.#firstView): void {
     const { local, host } = this
+    this.#firstView = firstView
 
     local.onFilesChange = () =>
       void this.loadFiles()
@@ -236,7 +241,7 @@ export class Vault {
   }
 
   #openSocket(): void {
-    this.#socket = openLogSocket(getDocumentEdge(this.host), this.members, {
+    this.#socket = openLogSocket(getDocumentEdge(this.host), this.members, this.#firstView, {
       onAttempt: (connection) => {
         this.connection = connection
         this.events.emit('connecting')
