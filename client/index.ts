@@ -19,6 +19,7 @@ export {
 } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export type {
+  BaseWaypost,
   ByteStream,
   Channel,
   ChannelOptions,
@@ -67,7 +68,7 @@ export type {
   Via,
   Waypost,
 } from './core/api.ts'
-export { createClient } from './startup/create-client.ts'
+export { createClient } from './startup/with-rooms.ts'
 
 const loadIdentities = () => loadCode(() => import('./core/identity/identities.ts'))
 const openIdentities = async () => (await loadIdentities()).identitiesIn()

@@ -1,7 +1,7 @@
 // The entry point of `waypost/users`. Documents are built on the users feature, so that feature
 // cannot import them. This file combines the two for `replaceIdentity()`.
 
-import type { Waypost } from './core/api.ts'
+import type { BaseWaypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { type ReplaceOptions, type ReplaceResult, runReplacement } from './features/users/api.ts'
 import type { DocumentMover } from './features/users/index.ts'
@@ -41,7 +41,7 @@ export {
  * const { lost } = await replaceIdentity(waypost)
  */
 export async function replaceIdentity(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: ReplaceOptions = {},
 ): Promise<ReplaceResult> {
   const { shared } = getClientEarly(waypost, 'replaceIdentity')

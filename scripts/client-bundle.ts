@@ -1,5 +1,6 @@
 // Bundles the client for the npm package, for pages without a bundler, and for size measurements.
 
+import { readFileSync } from 'node:fs'
 import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { type ESTree, parseSync, Visitor } from 'rolldown/utils'
@@ -14,39 +15,45 @@ import { root } from './paths.ts'
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
- * The modules of protocol/core that both the client and `waypost/server` use. A server must not
- * load the client for them, and test/project/package/imports.build.test.ts fails if one is missing.
+ * Rooms and features both use these. They belong to the core's chunk, because a feature would
+ * otherwise load the rooms' chunk for them. test/project/package/imports.build.test.ts checks that.
  */
-const SHARED_WITH_SERVER = [
-  'access/server-user.ts',
-  'base/formats/basic-codecs.ts',
-  'base/formats/cbor.ts',
-  'base/formats/encoding.ts',
-  'base/errors.ts',
-  'base/names.ts',
-  'base/promises.ts',
-  'base/read-stream.ts',
-  'base/token-bucket.ts',
-  'base/version.ts',
-  'edge/error-response.ts',
-  'edge/refusal-error.ts',
+const SHARED_WITH_FEATURES = [
+  'client/core/base/once-per.ts',
+  'client/core/edge/edge-socket.ts',
+  'client/rooms/room-handles.ts',
+  'protocol/core/base/formats/codec.ts',
+  'protocol/core/link/direct-watch.ts',
+  'protocol/core/reconnecting-socket/reconnecting-socket.ts',
+  'protocol/core/wire/batch.ts',
 ]
 
-/**
- * The further modules of the core that `waypost/dht/reader` uses. It must not load the client for
- * them either, which imports.build.test.ts checks too.
- */
-const SHARED_WITH_READER = [
-  'client/core/base/deadline.ts',
-  'client/core/base/options.ts',
-  'client/core/edge/edge-client.ts',
-  'client/core/identity/suite-options.ts',
-  'protocol/core/base/formats/codec.ts',
-  'protocol/core/base/units.ts',
-  'protocol/core/crypto/probes.ts',
-  'protocol/core/identity/keys.ts',
-  'protocol/core/identity/peer-id.ts',
-]
+/** These entry points must not load the client's core. */
+const STANDALONE_ENTRIES = ['client/dht/reader.ts', 'client/features/server/index.ts']
+
+/** All entry points must throw the same `WaypostError`, so they get no copy of it. */
+const ERRORS_MODULE = join(root, 'protocol/core/base/errors.ts')
+
+/** Gives each standalone entry point its own copy of the modules that it shares with the core. */
+const copyForStandalone: Plugin = {
+  name: 'copy-for-standalone',
+  async resolveId(source, importer = '') {
+    const [path = '', inheritedCopy] = importer.split('?copy=')
+    const copy =
+      inheritedCopy ?? STANDALONE_ENTRIES.findIndex((entry) => join(root, entry) === path)
+    const resolved = copy !== -1 && source.startsWith('.') && (await this.resolve(source, path))
+    if (!resolved) {
+      return undefined
+    }
+
+    const id = resolved.id === ERRORS_MODULE ? resolved.id : `${resolved.id}?copy=${copy}`
+    return { id, moduleSideEffects: false }
+  },
+  load(id) {
+    const [path = '', copy] = id.split('?copy=')
+    return copy === undefined ? undefined : { code: readFileSync(path, 'utf8'), moduleType: 'ts' }
+  },
+}
 
 /**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
@@ -120,7 +127,7 @@ function groupOf(name: string, ids: readonly string[]) {
 
 /**
  * Bundlers would split the client into dozens of small files, one for each set of lazily loaded
- * features that shares some code. So we make it one chunk.
+ * features that shares some code. So we make one chunk of the core, and one of the rooms.
  */
 function groupsFor(use: ClientBundleOptions['use']) {
   // With pure-aead.ts in it, the ciphers that load later import this chunk. Bundlers would
@@ -134,15 +141,16 @@ function groupsFor(use: ClientBundleOptions['use']) {
     return [groupOf('waypost', [PAGE_ENTRY]), xWing]
   }
 
-  const shared = SHARED_WITH_SERVER.map((path) => join(root, 'protocol/core', path))
-  const sharedWithReader = SHARED_WITH_READER.map((path) => join(root, path))
+  const core = ['client/startup/create-client.ts', ...SHARED_WITH_FEATURES]
 
   return [
     // An application that imports only `identities` or `WaypostError` needs no more than this.
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
-    groupOf('base', shared),
-    groupOf('verifying', sharedWithReader),
-    groupOf('core', [join(root, 'client/startup/create-client.ts')]),
+    groupOf(
+      'core',
+      core.map((path) => join(root, path)),
+    ),
+    groupOf('rooms', [join(root, 'client/startup/with-rooms.ts')]),
     xWing,
   ]
 }
@@ -185,7 +193,7 @@ export async function bundleClient({
     external: isPage ? /^node:/ : isPackageImport,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
-    plugins: [...plugins, pageEntry, ...(isPage ? [] : [omitFieldDeclarations])],
+    plugins: [...plugins, pageEntry, ...(isPage ? [] : [copyForStandalone, omitFieldDeclarations])],
   })
 
   const { output } = await bundle.generate({

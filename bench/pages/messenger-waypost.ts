@@ -1,6 +1,6 @@
 // Mail with Waypost. With a token in its URL, the page is that of a logged-in user.
 
-import { createClient } from '../../client/index.ts'
+import { createClient } from '../../client/base.ts'
 import { openMail } from '../../client/mail.ts'
 import { run } from './messenger.ts'
 

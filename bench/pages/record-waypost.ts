@@ -1,7 +1,7 @@
 // Reads a record with a client, which joins the mesh if the query says so.
 
+import { createClient } from '../../client/base.ts'
 import { openDht } from '../../client/dht.ts'
-import { createClient } from '../../client/index.ts'
 import { run } from './record.ts'
 
 declare global {

@@ -1,7 +1,7 @@
 // Subscribes to a topic. With `?mesh`, it joins the mesh of another topic instead.
 
+import { createClient } from '../../client/base.ts'
 import { openTopic } from '../../client/features/topics/index.ts'
-import { createClient } from '../../client/index.ts'
 import { run } from './topic.ts'
 
 run(async (onMessage) => {

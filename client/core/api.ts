@@ -5,8 +5,11 @@ export type { DeclaredPresence, Fields } from '../../protocol/core/base/declarat
 export type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 export type { Channel, ChannelEvents, ChannelOptions, RoomChannel, Schema } from './api/channels.ts'
 export type {
+  BaseWaypost,
   ClientEvents,
+  LoggedInBaseWaypost,
   LoggedInWaypost,
+  ReadyBaseWaypost,
   ReadyWaypost,
   SignOutOptions,
   Status,

@@ -3,7 +3,7 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
-import type { ClientOptions, ReadyWaypost } from './api.ts'
+import type { ClientOptions, ReadyBaseWaypost } from './api.ts'
 import { loadCode } from './base/lazy-code.ts'
 import { Failures } from './base/status-report.ts'
 import type { EdgeSockets, TokenProvider } from './edge/edge-client.ts'
@@ -32,7 +32,7 @@ export interface ClientSettings {
   readonly login?: Login | undefined
   readonly replace?: ReplaceOption | undefined
   /** Starts a second client, with the same options apart from the overrides. It tries only once. */
-  connectAgain?(overrides: { [name in keyof ClientOptions]?: unknown }): Promise<ReadyWaypost>
+  connectAgain?(overrides: { [name in keyof ClientOptions]?: unknown }): Promise<ReadyBaseWaypost>
 }
 
 /** The option `replace` of `createClient()`. */

@@ -7,7 +7,7 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { KnownMember, Roster } from '../../protocol/rooms/client/roster.ts'
 import type { Contact, MailOptions, To, Via } from './api.ts'
-import type { Endpoint, PeerId } from './base/endpoint.ts'
+import type { Endpoint } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
 import type { SignOutHooks } from './identity/open-identity.ts'
 import type { Handling } from './link/handling.ts'
@@ -118,8 +118,8 @@ interface UserHooks {
 
 /** These add to the metrics that the client reports for the edge's dashboard. */
 interface MetricsHooks {
-  /** Returns our connections to the neighbours in all open topics. */
-  topicLinks?(): { peer: PeerId; direct: boolean; roundTripMs: number | undefined }[]
+  /** Returns our neighbours in all open topics. */
+  topicNeighbours?(): Endpoint[]
   /** Counts the client's votes in agreements since the last call. */
   takeConsensusCounts?(): Record<'ballots' | 'votes' | 'decisions' | 'decisionMs', number>
 }

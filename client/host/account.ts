@@ -4,7 +4,7 @@
 
 import { challengeFromText } from '../../protocol/core/admission/challenge.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { ClientEvents, ReadyWaypost } from '../core/api.ts'
+import type { ClientEvents, ReadyBaseWaypost } from '../core/api.ts'
 import { loadCode } from '../core/base/lazy-code.ts'
 import type { ReplaceOption } from '../core/client-parts.ts'
 import { type PassIssuer, postPassRequest } from '../core/edge/pass-request.ts'
@@ -45,7 +45,7 @@ interface IdentityReplacement {
   /** Stores a new identity in place of this one. Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
   /** Connects a second client as `next`, the new identity that `replaceIdentity` has derived. */
-  connectAs(next: OpenIdentity, replace: ReplaceOption | undefined): Promise<ReadyWaypost>
+  connectAs(next: OpenIdentity, replace: ReplaceOption | undefined): Promise<ReadyBaseWaypost>
 }
 
 export function getAccount(host: FeatureHost): Account {

@@ -26,11 +26,13 @@ export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): Application
 
   return {
     get(name) {
-      const room = client.findRoom(name)
+      const room = client.peering?.findRoom(name)
       return room && createRoomAccess(client, name, room)
     },
     get all() {
-      return client.joinedRooms.map((room) => createRoomAccess(client, room.name, room))
+      return (client.peering?.joinedRooms ?? []).map((room) =>
+        createRoomAccess(client, room.name, room),
+      )
     },
     onMembersChange: (handler) => getRegistry(client).watchMembers(handler),
   }
@@ -44,5 +46,7 @@ export function listRoomLinks(host: FeatureHost): RoomLinks[] {
   // Each result has a `sendToEdge`, which reaches the edge's handler of the same name as the
   // feature.
   const edgeHandler = getFeatureName(host)
-  return listLinksByRoom(getClient(host.waypost), edgeHandler)
+  const { peering } = getClient(host.waypost)
+
+  return peering === undefined ? [] : listLinksByRoom(peering, edgeHandler)
 }

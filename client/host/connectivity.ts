@@ -2,6 +2,7 @@
 
 import { oncePer } from '../core/base/once-per.ts'
 import { getClient } from '../runtime/client.ts'
+import { getPeering } from '../runtime/peering.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 export interface Connectivity {
@@ -17,7 +18,7 @@ export interface Connectivity {
 
 export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Connectivity => {
   const client = getClient(host.waypost)
-  const { parts, links } = client
+  const { parts, links } = getPeering(client)
 
   return {
     get canConnect() {

@@ -13,7 +13,7 @@ import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openSecrets, wipeSecrets } from '../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Waypost } from '../core/api.ts'
+import type { BaseWaypost } from '../core/api.ts'
 import { requireSubtle } from '../core/base/platform.ts'
 import { watchIdentityEnd } from '../core/identity/announcements.ts'
 import type { Database } from '../core/identity/database/database.ts'
@@ -25,7 +25,7 @@ import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../core/iden
 import { formatUser, parseUser, toIdentityName } from '../core/login/identity-name.ts'
 import { allowsOfflineStart, awaitAnswer } from '../core/login/login-handler.ts'
 import type { FirstRequest } from '../core/login/login-request.ts'
-import { type EarlyClient, getClientEarly } from '../runtime/client.ts'
+import { type Client, getClientEarly } from '../runtime/client.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
@@ -56,7 +56,7 @@ export interface EarlyStorage {
  * storage, because the client takes the same steps and reports it.
  */
 export async function openEarlyStorage(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   feature: string,
 ): Promise<EarlyStorage | undefined> {
   const pending = getClientEarly(waypost, feature)
@@ -99,7 +99,7 @@ export function ignoreStorageFailure(error: unknown): undefined {
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
 async function decryptStorage(
-  pending: EarlyClient,
+  pending: Client,
   name: string,
   database: Database,
   feature: string,
@@ -172,7 +172,7 @@ function storageCryptography(): StorageCrypto {
 async function predictIdentityName({
   options: { identity, replace },
   loginRequest,
-}: EarlyClient): Promise<string | undefined> {
+}: Client): Promise<string | undefined> {
   if (replace !== undefined) {
     return undefined
   }
@@ -192,7 +192,7 @@ async function predictIdentityName({
 }
 
 /** With `auth`, we expect the network of the user who was last logged in on this device. */
-function predictNetwork({ options, loginRequest }: EarlyClient): string {
+function predictNetwork({ options, loginRequest }: Client): string {
   const previousUser = loginRequest?.previousUser
   return previousUser === undefined
     ? (options.network ?? DEFAULT_NETWORK)
@@ -204,7 +204,7 @@ function predictNetwork({ options, loginRequest }: EarlyClient): string {
  * refused its key, and its user must still have access on this device.
  */
 async function willStartAs(
-  { options, loginRequest }: EarlyClient,
+  { options, loginRequest }: Client,
   id: PeerId,
   identityStorage: Storage,
 ): Promise<boolean> {

@@ -5,20 +5,23 @@ import type { EdgeClock } from '../core/edge/edge-clock.ts'
 import { type EdgeRequest, fetchFromEdge } from '../core/edge/edge-fetch.ts'
 import type { Edges } from '../core/edge/edges.ts'
 import { FeatureSocket } from '../core/edge/feature-socket.ts'
-import type { Links } from '../core/link/links.ts'
 import type { EdgeAccess } from './feature-host.ts'
 
-interface EdgeContext {
-  readonly edges: Edges
-  readonly links: Pick<Links, 'hasSeenRights'>
-  readonly clock: EdgeClock
+interface AccessingClient {
+  readonly parts: { readonly edges: Edges }
+  readonly peering?: { readonly links: { readonly hasSeenRights: boolean } } | undefined
 }
 
 /**
  * Returns access to the `pinned` edge. Without `pinned`, each call goes to the edge that is in use
  * at that time.
  */
-export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: Edge): EdgeAccess {
+export function createEdgeAccess(
+  client: AccessingClient,
+  clock: EdgeClock,
+  pinned?: Edge,
+): EdgeAccess {
+  const { edges } = client.parts
   const edge = () => pinned ?? edges.current
 
   return {
@@ -34,7 +37,7 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
       // We infer this. An application configures tokens for an edge that demands them, and only
       // such an edge reports the rights of a room's members.
       const usesTokens = edges.client.tokens !== undefined
-      return usesTokens || links.hasSeenRights
+      return usesTokens || client.peering?.links.hasSeenRights === true
     },
     clock,
     info: () => {

@@ -36,10 +36,9 @@ export interface EdgeDirectory {
 
 /** An edge is always represented by the same object, so a feature can use it as a key. */
 export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirectory => {
-  const { parts, links } = getClient(host.waypost)
-  const { edges } = parts
-  const context = { edges, links, clock: host.edge.clock }
-  const accessTo = oncePer((edge: Edge) => createEdgeAccess(context, edge))
+  const client = getClient(host.waypost)
+  const { edges } = client.parts
+  const accessTo = oncePer((edge: Edge) => createEdgeAccess(client, host.edge.clock, edge))
 
   return {
     get configured() {

@@ -3,7 +3,7 @@
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import type { ReadyWaypost } from '../core/api.ts'
+import type { ReadyBaseWaypost } from '../core/api.ts'
 import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import type { EdgeClock } from '../core/edge/edge-clock.ts'
 import type { EdgeRequest } from '../core/edge/edge-fetch.ts'
@@ -19,7 +19,7 @@ export interface FeatureHost {
   /**
    * The client as the application sees it. A feature passes it to the features that it is built on.
    */
-  readonly waypost: ReadyWaypost
+  readonly waypost: ReadyBaseWaypost
   /** Who this client is. */
   readonly self: FeatureIdentity
   /** Hashes, ciphers, signatures and random bytes. */

@@ -37,7 +37,9 @@ export class PeerDispatcher {
 
   constructor(client: Client) {
     this.#client = client
-    this.#connected = new Set([...client.links.all.values()].filter(isUsableByFeatures))
+    this.#connected = new Set(
+      [...(client.peering?.links.all.values() ?? [])].filter(isUsableByFeatures),
+    )
   }
 
   /** Returns `host.peers` for the feature with this name. */
@@ -75,7 +77,7 @@ export class PeerDispatcher {
       revealToBlockedPeers: () => {
         feature.isRevealedToBlockedPeers = true
       },
-      isBlocked: (peer) => client.links.blocked.has(peer),
+      isBlocked: (peer) => client.blocked.has(peer),
     }
   }
 
@@ -86,7 +88,7 @@ export class PeerDispatcher {
     options: PeerSendOptions = {},
   ): Promise<void> {
     const { reliable = true, waitsForKeys = false, wantsAbsenceNotice, ...linkOptions } = options
-    const link = findRecipientLink(this.#client.links, to, feature)
+    const link = findRecipientLink(this.#client, to, feature)
     if (link === undefined || !canSend(link, waitsForKeys)) {
       throw unreachableError(to)
     }
@@ -141,7 +143,7 @@ export class PeerDispatcher {
     }
 
     // A blocked peer must not learn which features we use, so to it they all seem absent.
-    const isBlocked = this.#client.links.blocked.has(from.id)
+    const isBlocked = this.#client.blocked.has(from.id)
     return !isBlocked || decoded.feature.isRevealedToBlockedPeers === true
   }
 
@@ -169,7 +171,7 @@ export class PeerDispatcher {
 
   /** Returns true if the endpoint may use the feature. Otherwise, counts a dropped message. */
   #admit({ requiredRight }: FeatureRegistration, from: Endpoint): boolean {
-    if (requiredRight === undefined || hasRight(this.#client.links, from, requiredRight)) {
+    if (requiredRight === undefined || hasRight(this.#client.peering?.links, from, requiredRight)) {
       return true
     }
 
@@ -178,8 +180,8 @@ export class PeerDispatcher {
   }
 }
 
-function hasRight(links: Links, endpoint: Endpoint, right: Right): boolean {
-  const link = links.findByEndpoint(endpoint)
+function hasRight(links: Links | undefined, endpoint: Endpoint, right: Right): boolean {
+  const link = links?.findByEndpoint(endpoint)
 
   // On an edge that restricts access, each room reports what its members are denied.
   const access = link?.accessForFeatures
@@ -194,7 +196,7 @@ function hasRight(links: Links, endpoint: Endpoint, right: Right): boolean {
   }
 
   // We know nothing about this endpoint, so we trust it only if the edge seems to admit everyone.
-  const isEdgeRestricted = links.hasSeenRights
+  const isEdgeRestricted = links?.hasSeenRights
   return !isEdgeRestricted
 }
 
@@ -219,11 +221,13 @@ export const streamLabel = (feature: string) => `waypost/${feature}`
  * error, whose message names the feature.
  */
 export function findRecipientLink(
-  links: Links,
+  client: Client,
   to: Endpoint | PeerId,
   feature: string,
 ): PeerLink | undefined {
-  return typeof to === 'string' ? links.findRecipient(to, feature) : links.findByEndpoint(to)
+  return typeof to === 'string'
+    ? client.findRecipient(to, feature)
+    : client.peering?.links.findByEndpoint(to)
 }
 
 export function unreachableError(to: Endpoint | PeerId): WaypostError {

@@ -69,7 +69,7 @@ export function getRegistry(client: Client): FeatureRegistry {
   }
 
   const registry = new FeatureRegistry(client)
-  client.features = registry
+  client.addFeatures(registry)
 
   return registry
 }
@@ -115,8 +115,8 @@ class FeatureRegistry implements ClientFeatures {
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.peers = new PeerDispatcher(client)
 
-    for (const link of client.links.all.values()) {
-      ensureMeter(link, client)
+    for (const link of client.peering?.links.all.values() ?? []) {
+      this.#measure(link)
     }
 
     // The client may have closed while the features were still loading.
@@ -143,7 +143,7 @@ class FeatureRegistry implements ClientFeatures {
 
   #createHost(name: string): FeatureHost {
     const client = this.#client
-    const { parts, links } = client
+    const { parts } = client
     const getError = () => this.#error
 
     // An ephemeral identity has no storage until something needs one.
@@ -154,12 +154,12 @@ class FeatureRegistry implements ClientFeatures {
     parts.suite.preload?.().catch(parts.failures.reporter('loading cryptography'))
 
     return {
-      waypost: client.api,
+      waypost: client.attachedApi,
       self: toFeatureIdentity(parts, parts.identity, name),
       suite: parts.suite,
       peers: this.peers.addFeature(name),
       storage: storageOfFeature(parts.storage, name, parts.network),
-      edge: createEdgeAccess({ edges: parts.edges, links, clock: this.#clock }),
+      edge: createEdgeAccess(client, this.#clock),
       report: {
         dropped: client.dropped,
         failure: (activity) => parts.failures.reporter(`${name}: ${activity}`),
@@ -167,7 +167,7 @@ class FeatureRegistry implements ClientFeatures {
           this.#statusReaders.set(name, read)
         },
         get tracer() {
-          return client.roomTracer
+          return client.peering?.tracer
         },
       },
       signal: this.#closing.signal,
@@ -226,7 +226,7 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   pathChanged(link: PeerLink): void {
-    ensureMeter(link, this.#client)
+    this.#measure(link)
 
     // A link becomes visible when its endpoint appears in one of the application's rooms.
     if (link.isVisible) {
@@ -238,6 +238,10 @@ class FeatureRegistry implements ClientFeatures {
     }
 
     this.peers.pathChanged(link)
+  }
+
+  #measure(link: PeerLink): void {
+    ensureMeter(link, () => this.#client.peering?.monitor)
   }
 
   membersChanged(): void {
@@ -289,7 +293,7 @@ class FeatureRegistry implements ClientFeatures {
 
     for (const { bytes, via, handling } of sender.messages) {
       if (from.isVisible) {
-        this.#client.receive(from, 'messages', bytes, via, handling)
+        this.#client.peering?.receive(from, 'messages', bytes, via, handling)
       } else {
         rejectAndCount(this.#client, { handling }, 'unwanted')
       }
@@ -304,7 +308,7 @@ class FeatureRegistry implements ClientFeatures {
   // be the real user with a new key.
 
   verifyAllMembers(): void {
-    for (const connection of this.#client.connections) {
+    for (const connection of this.#client.peering?.connections ?? []) {
       for (const member of connection.members) {
         this.verifyMember(connection, member)
       }
@@ -333,12 +337,12 @@ class FeatureRegistry implements ClientFeatures {
 
     // Update which members the application sees. We defer that, because the room may be in the
     // middle of announcing its members.
-    queueMicrotask(() => this.#client.findRoom(room.name)?.refilter())
+    queueMicrotask(() => this.#client.peering?.findRoom(room.name)?.refilter())
   }
 
   /** An update scans all members, so one for every arrival would make joining quadratic. */
   updateUnapproved(roomName: string, member: KnownMember): void {
-    const room = this.#client.findRoom(roomName)
+    const room = this.#client.peering?.findRoom(roomName)
     if (room !== undefined && (member.access?.isImpostor || room.unapproved.length > 0)) {
       const scheduleUpdate = getUpdateScheduler(room)
       scheduleUpdate()

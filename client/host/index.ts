@@ -5,6 +5,7 @@
 
 // The types of the public API.
 export type {
+  BaseWaypost,
   CallOptions,
   Channel,
   ChannelEvents,
@@ -23,6 +24,7 @@ export type {
   PresenceEvents,
   PresenceScope,
   ReadyRoom,
+  ReadyBaseWaypost,
   ReadyWaypost,
   Receipt,
   Room,
@@ -87,7 +89,7 @@ export type { WaypostStream } from '../core/streams/stream.ts'
 export { meet, type Meeting, type SelectiveMeeting } from './meet.ts'
 export { type RoomHandleAccess, getRoomAccess, type RoomAccess } from './room-access.ts'
 export { getRooms, listRoomLinks } from './application-rooms.ts'
-export { getAppRoom } from '../rooms/open-room.ts'
+export { getAppRoom } from '../rooms/room-handles.ts'
 export { mergePresence } from '../core/base/presence.ts'
 
 // Clocks, timers, state machines and the platform.

@@ -6,7 +6,8 @@ import { oncePer } from '../core/base/once-per.ts'
 import { Circuit, type Forward } from '../core/link/circuit.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
 import type { PeerLinkSettings } from '../core/link/send-options.ts'
-import { type Client, getClient } from '../runtime/client.ts'
+import { getClient } from '../runtime/client.ts'
+import { getPeering, type Peering } from '../runtime/peering.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getRegistry } from './feature-registry.ts'
 import { measureLinkQuality } from './link-measurements.ts'
@@ -89,16 +90,17 @@ interface LinkView {
 
 export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl => {
   const client = getClient(host.waypost)
-  const { links } = client
+  const peering = getPeering(client)
+  const { links } = peering
 
   return {
     get all() {
-      return [...links.all.values()].map((link) => toLinkView(link, client))
+      return [...links.all.values()].map((link) => toLinkView(link, peering))
     },
     find: (target) => {
       const link =
         typeof target === 'string' ? links.findByPeer(target) : links.findByEndpoint(target)
-      return link && toLinkView(link, client)
+      return link && toLinkView(link, peering)
     },
     onChange: (handler) => getRegistry(client).watchLinks(handler),
     connect: (endpoint) => links.findByEndpoint(endpoint)?.connect(),
@@ -110,12 +112,12 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     },
     close: (endpoint) => {
       const link = links.findByEndpoint(endpoint)
-      if (link !== undefined && !isLinkUsed(link, client)) {
+      if (link !== undefined && !isLinkUsed(link, peering)) {
         links.end(link)
       }
     },
     openCircuit: (endpoint, forward, { isCutOff = false, source } = {}) => {
-      if (!mayOpenCircuit(client, endpoint, isCutOff)) {
+      if (!mayOpenCircuit(peering, endpoint, isCutOff)) {
         return undefined
       }
 
@@ -124,7 +126,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
   }
 })
 
-function mayOpenCircuit({ links, parts }: Client, endpoint: Endpoint, isCutOff: boolean): boolean {
+function mayOpenCircuit({ links, parts }: Peering, endpoint: Endpoint, isCutOff: boolean): boolean {
   const isSelf = endpoint.connectionId === parts.identity.connectionId
   if (isSelf || links.blocked.has(endpoint.id)) {
     return false
@@ -134,7 +136,7 @@ function mayOpenCircuit({ links, parts }: Client, endpoint: Endpoint, isCutOff: 
   return links.findByEndpoint(endpoint)?.via === undefined || isCutOff
 }
 
-function toLinkView(link: PeerLink, client: Client): LinkView {
+function toLinkView(link: PeerLink, peering: Peering): LinkView {
   const { directAliveAtMs } = link
 
   return {
@@ -145,11 +147,11 @@ function toLinkView(link: PeerLink, client: Client): LinkView {
     isDirectInUse: link.via === 'direct' && link.isDirectAlive,
     roundTripMs: link.roundTripMs,
     directAliveAtMs,
-    isUsed: isLinkUsed(link, client),
+    isUsed: isLinkUsed(link, peering),
   }
 }
 
-function isLinkUsed(link: PeerLink, { connections, streams }: Client): boolean {
+function isLinkUsed(link: PeerLink, { connections, streams }: Peering): boolean {
   const isUsedByRoom = [...connections].some(
     (room) => room.keepsLinksInUse && room.machine.roster.get(link.connectionId),
   )
@@ -182,7 +184,8 @@ interface LinkActivity {
 }
 
 export function getLinkTuning(host: FeatureHost): LinkTuning {
-  const { channels, links, rooms } = getClient(host.waypost)
+  const client = getClient(host.waypost)
+  const { links, rooms } = getPeering(client)
 
   return {
     configure: (settings) => {
@@ -199,7 +202,7 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
 
       return {
         datagramAtMs: Math.max(0, ...datagramTimes),
-        messageAtMs: Math.max(channels.sentAtMs, ...roomTimes),
+        messageAtMs: Math.max(client.channels.sentAtMs, ...roomTimes),
       }
     },
   }

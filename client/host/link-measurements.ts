@@ -9,7 +9,7 @@ import { nowMs } from '../core/base/clock.ts'
 import type { PeerId } from '../core/base/endpoint.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
 import type { RoomConnection } from '../rooms/room-connection.ts'
-import type { Client } from '../runtime/client.ts'
+import type { Peering } from '../runtime/peering.ts'
 
 export interface RoomLinks {
   readonly name: string
@@ -34,7 +34,7 @@ export interface RoomLink extends LinkQuality {
 const LINK_FAILURE_CODES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
-export function ensureMeter(link: PeerLink, client: Client): void {
+export function ensureMeter(link: PeerLink, getMonitor: () => Peering['monitor']): void {
   if (link.meter !== undefined) {
     return
   }
@@ -44,14 +44,14 @@ export function ensureMeter(link: PeerLink, client: Client): void {
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
       meter.onSent(bytes, nowMs())
-      client.monitor?.sampleLink(link)
+      getMonitor()?.sampleLink(link)
 
       sending.then(
         (via) => meter.onSettled(bytes, via, nowMs()),
         ({ code, cause }) => {
           const hasFailed = LINK_FAILURE_CODES.includes(code) && !cause
           meter.onSettled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
-          client.monitor?.sampleLink(link, hasFailed)
+          getMonitor()?.sampleLink(link, hasFailed)
         },
       )
     },
@@ -70,25 +70,25 @@ export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
  * Durable Object that receives what the caller sends with `sendToEdge`, such as its report on these
  * links.
  */
-export function listLinksByRoom(client: Client, edgeHandler: string): RoomLinks[] {
+export function listLinksByRoom(peering: Peering, edgeHandler: string): RoomLinks[] {
   // Of the rooms that a feature has to itself, we list only those of a topic's subscribers.
-  const connections = [...client.connections].filter(
+  const connections = [...peering.connections].filter(
     ({ isCurrent, name }) => isCurrent || name.startsWith(GROUP_PREFIX),
   )
 
   // The edge assigns us an address when it accepts our join.
   const joined = connections.filter(({ machine }) => machine.address !== undefined)
-  return joined.map((connection) => toRoomLinks(client, connection, edgeHandler))
+  return joined.map((connection) => toRoomLinks(peering, connection, edgeHandler))
 }
 
 export function toRoomLinks(
-  client: Client,
+  peering: Peering,
   connection: RoomConnection,
   edgeHandler: string,
 ): RoomLinks {
   return {
     name: connection.name,
-    links: listMemberLinks(connection, client.links.all.values()),
+    links: listMemberLinks(connection, peering.links.all.values()),
     sendToEdge: (bytes) => sendToEdge(connection, edgeHandler, bytes),
   }
 }

@@ -10,6 +10,7 @@ import { nowMs } from '../core/base/clock.ts'
 import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import { RoomConnection } from '../rooms/room-connection.ts'
 import { type Client, getClient } from '../runtime/client.ts'
+import { getPeering, type Peering } from '../runtime/peering.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /**
@@ -32,8 +33,9 @@ export function meet(host: FeatureHost, name: string, selection?: MemberSelectio
 }
 
 function meetEveryone(client: Client, name: string): Meeting {
-  const joinedRoom = client.findConnection(name)
-  const room = joinedRoom ?? client.createConnection(name)
+  const peering = getPeering(client)
+  const joinedRoom = peering.findConnection(name)
+  const room = joinedRoom ?? peering.createConnection(name)
   const meeting = new Meeting(client, room)
 
   if (client.isClosed) {
@@ -51,7 +53,7 @@ function meetSelected(client: Client, name: string, selection: MemberSelection):
     throw new RangeError(`meet: to select members, the name must begin with 'waypost/'`)
   }
 
-  const room = new RoomConnection(name, client, {
+  const room = new RoomConnection(name, getPeering(client), {
     metadata: selection.metadata,
     firstJoinWithinMs: selection.joinTimeoutMs ?? JOIN_WITHIN_MS,
     isSelective: true,
@@ -73,11 +75,13 @@ const meetingCounts = new WeakMap<RoomConnection, number>()
 
 export class Meeting {
   protected readonly client: Client
+  protected readonly peering: Peering
   protected readonly room: RoomConnection
   #hasLeft = false
 
   constructor(client: Client, room: RoomConnection) {
     this.client = client
+    this.peering = getPeering(client)
     this.room = room
     meetingCounts.set(room, (meetingCounts.get(room) ?? 0) + 1)
   }
@@ -108,7 +112,7 @@ export class Meeting {
 
   /** The room of the same name that the application has joined, if it has replaced ours. */
   get #applicationRoom(): RoomConnection | undefined {
-    const room = this.client.findConnection(this.room.name)
+    const room = this.peering.findConnection(this.room.name)
     const isReplacement = room !== this.room && room?.appRoom !== undefined
     return isReplacement ? room : undefined
   }
@@ -130,7 +134,7 @@ export class Meeting {
   connect(endpoint: Endpoint): void {
     const member = this.findMember(endpoint)
     if (member !== undefined) {
-      this.client.links.findByEndpoint(member)?.connect()
+      this.peering.links.findByEndpoint(member)?.connect()
     }
   }
 
@@ -235,7 +239,7 @@ export class SelectiveMeeting extends Meeting {
   /** Reports the member's arrival if we have withheld it so far, or if its link has ended since. */
   #ensureLink(member: KnownMember): void {
     const hasLink =
-      this.#linkedMembers.has(member) && this.client.links.findByEndpoint(member) !== undefined
+      this.#linkedMembers.has(member) && this.peering.links.findByEndpoint(member) !== undefined
     if (!hasLink) {
       this.#linkedMembers.add(member)
       this.#passToRoom({ kind: 'arrived', member })

@@ -6,6 +6,7 @@ import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import { ClientStreams } from '../core/channels/client-streams.ts'
 import type { WaypostStream } from '../core/streams/stream.ts'
 import { getClient } from '../runtime/client.ts'
+import { getPeering } from '../runtime/peering.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { findRecipientLink, streamLabel, unreachableError } from './feature-peers.ts'
 import { getFeatureName } from './feature-registry.ts'
@@ -24,11 +25,11 @@ export function openStream(
 ): WaypostStream {
   const client = getClient(host.waypost)
   const feature = getFeatureName(host)
-  const link = findRecipientLink(client.links, to, feature)
+  const link = findRecipientLink(client, to, feature)
   if (link === undefined) {
     throw unreachableError(to)
   }
 
-  client.streams ??= new ClientStreams(client)
-  return Object.assign(client.streams.open(streamLabel(feature), link), { share })
+  const streams = getPeering(client).ensureStreams(ClientStreams)
+  return Object.assign(streams.open(streamLabel(feature), link), { share })
 }

@@ -1,15 +1,16 @@
 // Gives the code that reports metrics to the edge access to the client. It is separate from
-// `FeatureHost`, because every client sends reports, and a page without features should not
+// `FeatureHost`, because every client with a room sends reports, and a page without features should not
 // download that host.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { On, Waypost } from '../core/api.ts'
-import type { LinkVia } from '../core/base/endpoint.ts'
+import type { BaseWaypost, On } from '../core/api.ts'
+import type { LinkVia, PeerId } from '../core/base/endpoint.ts'
 import type { EdgeInfo } from '../core/edge/edge-info.ts'
 import type { EdgeEvents } from '../core/edge/edges.ts'
 import type { Extensions, LinkSample, Tracer } from '../core/extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../core/link/peer-link.ts'
-import { type Client, getClient } from '../runtime/client.ts'
+import { getClient } from '../runtime/client.ts'
+import { getPeering, type Peering } from '../runtime/peering.ts'
 import { ensureMeter, listLinksByRoom, type RoomLinks, toRoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {
@@ -25,6 +26,8 @@ export interface ReportSource {
   readonly rooms: readonly RoomLinks[]
   /** All links, by connection id. */
   readonly links: ReadonlyMap<string, Pick<PeerLink, 'queueDepth'>>
+  /** Our links to the neighbours in all open topics. */
+  readonly topicLinks: readonly TopicLink[]
   /** The hooks through which optional features add their metrics. Undefined without features. */
   readonly extensions: Extensions | undefined
 
@@ -39,6 +42,12 @@ export interface ReportSource {
   setWatcher(watcher: ReportWatcher): void
 }
 
+interface TopicLink {
+  readonly peer: PeerId
+  readonly direct: boolean
+  readonly roundTripMs: number | undefined
+}
+
 export interface ReportWatcher {
   /** `path` is undefined while the link cannot carry messages. */
   pathChanged(connectionId: string, path: LinkVia | undefined): void
@@ -50,9 +59,10 @@ export interface ReportWatcher {
 }
 
 /** `edgeHandler` names the code in a room's Durable Object that receives the reports. */
-export function createReportSource(waypost: Waypost, edgeHandler: string): ReportSource {
+export function createReportSource(waypost: BaseWaypost, edgeHandler: string): ReportSource {
   const client = getClient(waypost)
   const { identity, suite, edges } = client.parts
+  const peering = getPeering(client)
 
   // The edges always create this signal, to cancel their requests when the client closes.
   const closedSignal = edges.client.closed as AbortSignal
@@ -62,12 +72,16 @@ export function createReportSource(waypost: Waypost, edgeHandler: string): Repor
     suite,
     signal: closedSignal,
     get counts() {
-      return { ...client.links.counts }
+      return { ...peering.links.counts }
     },
     get rooms() {
-      return listLinksByRoom(client, edgeHandler)
+      return listLinksByRoom(peering, edgeHandler)
     },
-    links: client.links.all,
+    links: peering.links.all,
+    get topicLinks() {
+      const neighbours = client.features?.extensions.topicNeighbours?.() ?? []
+      return neighbours.flatMap((neighbour) => toTopicLink(peering.links.findByEndpoint(neighbour)))
+    },
     get extensions() {
       return client.features?.extensions
     },
@@ -75,25 +89,31 @@ export function createReportSource(waypost: Waypost, edgeHandler: string): Repor
     // `fetchInfo` has recorded the error as the edge's `infoError`.
     edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
     setTracer(tracer) {
-      client.roomTracer = tracer
+      peering.tracer = tracer
     },
-    setWatcher: (watcher) => installMonitor(client, watcher, edgeHandler),
+    setWatcher: (watcher) => installMonitor(peering, watcher, edgeHandler),
   }
 }
 
-function installMonitor(client: Client, watcher: ReportWatcher, edgeHandler: string): void {
+function installMonitor(peering: Peering, watcher: ReportWatcher, edgeHandler: string): void {
   const pathChanged = (link: PeerLink) => {
-    ensureMeter(link, client)
+    ensureMeter(link, () => peering.monitor)
     watcher.pathChanged(link.connectionId, getPath(link))
     watcher.sampleLink(link)
   }
 
-  client.monitor = {
+  peering.monitor = {
     ...watcher,
     pathChanged,
-    beforeLeaving: (room) => watcher.beforeLeaving(room && toRoomLinks(client, room, edgeHandler)),
+    beforeLeaving: (room) => watcher.beforeLeaving(room && toRoomLinks(peering, room, edgeHandler)),
   }
-  client.links.all.forEach(pathChanged)
+  peering.links.all.forEach(pathChanged)
+}
+
+function toTopicLink(link: PeerLink | undefined): TopicLink | [] {
+  return link?.isReachable
+    ? { peer: link.id, direct: getPath(link) === 'direct', roundTripMs: link.roundTripMs }
+    : []
 }
 
 function getPath(link: PeerLink): LinkVia | undefined {

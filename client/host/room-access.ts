@@ -5,17 +5,17 @@
 
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { lacks } from '../../protocol/rooms/client/roster.ts'
-import type { Fields, ReadyWaypost, Room, RoomPeer } from '../core/api.ts'
+import type { Fields, ReadyBaseWaypost, Room, RoomPeer } from '../core/api.ts'
 import type { Endpoint } from '../core/base/endpoint.ts'
 import { admitContent } from '../core/channels/admit-content.ts'
 import type { AppRoom } from '../rooms/app-room.ts'
-import { getAppRoom } from '../rooms/open-room.ts'
+import { getAppRoom } from '../rooms/room-handles.ts'
 import { type Client, getClient } from '../runtime/client.ts'
 
 /** Refers to one stay in a room. It does not follow a later join of the same name. */
 export interface RoomAccess {
   readonly name: string
-  readonly waypost: ReadyWaypost
+  readonly waypost: ReadyBaseWaypost
   /**
    * The members apart from us, with their rights, including those that the application has not seen
    * yet. Each read returns the current list, which is empty after the room has closed.
@@ -92,7 +92,7 @@ export function createRoomAccess(
 
   return {
     name,
-    waypost: client.api,
+    waypost: client.attachedApi,
     get members() {
       return room?.members.current ?? []
     },

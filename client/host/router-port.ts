@@ -6,8 +6,8 @@ import type { Contact, MailOptions, MailReceipt, To, Via } from '../core/api.ts'
 import type { Endpoint, PeerId } from '../core/base/endpoint.ts'
 import { rejectAndCount } from '../core/channels/messages.ts'
 import type { Handling } from '../core/link/handling.ts'
-import { BLOCKED_PREFIX } from '../rooms/blocked-peers.ts'
-import { type Client, decodeOrReject, getClient, isForClientChannel } from '../runtime/client.ts'
+import { BLOCKED_PREFIX } from '../runtime/blocked-peers.ts'
+import { type Client, getClient, isForClientChannel } from '../runtime/client.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /** What the core offers to the message router. */
@@ -70,7 +70,7 @@ function deliver(
 ): void {
   // Mail does not come from a particular tab, so the peer id stands in for the connection id.
   const endpoint = { id: from.id as PeerId, connectionId: from.id }
-  const message = decodeOrReject(client, endpoint, data, via, handling)
+  const message = client.decodeOrReject(endpoint, data, via, handling)
   if (message === undefined) {
     return
   }
@@ -83,11 +83,14 @@ function deliver(
   }
 }
 
-export async function isBlockedInAnyTab({ parts, links }: Client, peer: PeerId): Promise<boolean> {
+export async function isBlockedInAnyTab(
+  { parts, blocked }: Client,
+  peer: PeerId,
+): Promise<boolean> {
   // Only a persistent identity has other tabs. They record whom they block in the shared storage.
   const sharedStorage = parts.isPersistent ? parts.storage : undefined
   if (sharedStorage === undefined) {
-    return links.blocked.has(peer)
+    return blocked.has(peer)
   }
 
   const mark = await sharedStorage.get(BLOCKED_PREFIX + peer)

@@ -10,7 +10,7 @@
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { copyValue } from '../../protocol/core/base/formats/cbor.ts'
-import type { CallOptions, Handle, HandleEvents, Waypost } from '../core/api.ts'
+import type { BaseWaypost, CallOptions, Handle, HandleEvents } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import {
   delayClose,
@@ -21,7 +21,7 @@ import {
 } from '../core/base/handles.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { oncePer } from '../core/base/once-per.ts'
-import { type EarlyClient, getClientEarly } from '../runtime/client.ts'
+import { type Client, getClientEarly } from '../runtime/client.ts'
 
 /** A wait that takes longer than this is unusual, so the handles show its reason. */
 const SILENT_WAIT_MS = 10_000
@@ -79,7 +79,7 @@ interface ShareOptions<Events extends HandleEvents, Instance> {
  * return handle.expose({ vote }, options)
  */
 export function shareResource<Events extends HandleEvents, Instance>(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: ShareOptions<Events, Instance>,
 ): FeatureHandle<Events, Instance> {
   const { parent = waypost, title } = options
@@ -91,7 +91,7 @@ export function shareResource<Events extends HandleEvents, Instance>(
 }
 
 function findOrAddResource<Events extends HandleEvents>(
-  client: EarlyClient,
+  client: Client,
   parent: SharedResource<HandleEvents>,
   options: ShareOptions<Events, unknown>,
 ): Resource<Events> {
@@ -330,11 +330,13 @@ export class Resource<Events extends HandleEvents> extends SharedResource<Events
 }
 
 /** Returns a client's resources by key. Each of them stays listed until it has been released. */
-function getResources<Events extends HandleEvents>(waypost: Waypost): Map<Key, Resource<Events>> {
+function getResources<Events extends HandleEvents>(
+  waypost: BaseWaypost,
+): Map<Key, Resource<Events>> {
   return getResourceMap(waypost) as Map<Key, Resource<Events>>
 }
 
-const getResourceMap = oncePer((waypost: Waypost) => {
+const getResourceMap = oncePer((waypost: BaseWaypost) => {
   const resources = new Map<Key, Pick<Resource<HandleEvents>, 'end'>>()
 
   // The resources end as soon as the client starts closing, and the client waits until they have.

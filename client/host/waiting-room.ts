@@ -3,13 +3,13 @@
 // and wakes only to renew the socket's lease and pass.
 
 import { WAITING_ROOM_PREFIX } from '../../protocol/core/access/login.ts'
-import type { Waypost } from '../core/api.ts'
+import type { BaseWaypost } from '../core/api.ts'
 import { getFeatureHost } from './feature-registry.ts'
 import { meet } from './meet.ts'
 
 /** `onClosed` is called if the edge ends the stay for good, for example with a ban. */
 export function enterWaitingRoom(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   { onClosed }: { onClosed(): void },
 ): { leave(): void } {
   return meet(getFeatureHost(waypost, 'waiting-room'), WAITING_ROOM_PREFIX + waypost.id, {

@@ -1,6 +1,6 @@
 // Switches mail on, and has the calls for Web Push. Most of their code is loaded on demand.
 
-import { enableFeature, loadCode, type Waypost, whenReady } from '../host/index.ts'
+import { type BaseWaypost, enableFeature, loadCode, whenReady } from '../host/index.ts'
 import type { MailStatus } from './mail.ts'
 import { open, preload } from './router.ts'
 
@@ -14,7 +14,7 @@ declare module '../host/index.ts' {
 }
 
 /** What `openMail()` returns. Its channels are the client's, and last as long as that. */
-export type Mail = Pick<Waypost, 'channel'>
+export type Mail = Pick<BaseWaypost, 'channel'>
 
 /**
  * Opens this device's mailbox. The client's channels then reach peers that are offline, and receive
@@ -25,14 +25,14 @@ export type Mail = Pick<Waypost, 'channel'>
  * const direct = openMail(waypost).channel('direct')
  * await direct.send('Lunch?', { to: { userId: 'bob' } })
  */
-export function openMail(waypost: Waypost): Mail {
+export function openMail(waypost: BaseWaypost): Mail {
   enableFeature(waypost, 'mail', open)
   void preload(waypost)
 
   return { channel: waypost.channel }
 }
 
-async function loadPush(waypost: Waypost, caller: string) {
+async function loadPush(waypost: BaseWaypost, caller: string) {
   openMail(waypost)
   const [push] = await Promise.all([
     loadCode(() => import('./push.ts')),
@@ -56,7 +56,7 @@ async function loadPush(waypost: Waypost, caller: string) {
  *   await enablePush(waypost, registration)
  */
 export async function enablePush(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
   const push = await loadPush(waypost, 'enablePush')
@@ -69,7 +69,7 @@ export async function enablePush(
  * @example
  * await disablePush(waypost)
  */
-export async function disablePush(waypost: Waypost): Promise<void> {
+export async function disablePush(waypost: BaseWaypost): Promise<void> {
   const push = await loadPush(waypost, 'disablePush')
   return push.disablePush(waypost)
 }

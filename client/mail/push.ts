@@ -13,11 +13,11 @@ import {
 import { refusalError } from '../../protocol/core/edge/refusal-error.ts'
 import { getUsers } from '../features/users/index.ts'
 import {
+  type BaseWaypost,
   type EdgeAccess,
   type EdgeRequest,
   getEdges,
   getFeatureHost,
-  type Waypost,
 } from '../host/index.ts'
 import {
   forgetSubscription,
@@ -31,7 +31,7 @@ const ATTEMPTS_MAX = 30
 const RETRY_MS = 500
 
 export async function enablePush(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
   const { host, edges, path, device } = await locateMailbox(waypost, 'enablePush')
@@ -68,7 +68,7 @@ export async function enablePush(
 }
 
 /** Leaves the browser's subscription in place, since other identities on this page may use it. */
-export async function disablePush(waypost: Waypost): Promise<void> {
+export async function disablePush(waypost: BaseWaypost): Promise<void> {
   const { host, edges, path, device } = await locateMailbox(waypost, 'disablePush')
   await forgetSubscription(host)
 
@@ -124,7 +124,7 @@ async function waitWhileInstalling(registration: ServiceWorkerRegistration): Pro
   }
 }
 
-async function locateMailbox(waypost: Waypost, caller: string) {
+async function locateMailbox(waypost: BaseWaypost, caller: string) {
   const host = getFeatureHost(waypost, 'mail')
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)

@@ -8,6 +8,7 @@ import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { getUsers } from '../features/users/index.ts'
 import {
+  type BaseWaypost,
   checkDuration,
   createRouterPort,
   describeRecipient,
@@ -27,7 +28,6 @@ import {
   type RouterPort,
   type To,
   type Via,
-  type Waypost,
   within,
 } from '../host/index.ts'
 import type { Mail } from './mail.ts'
@@ -44,7 +44,7 @@ const loadMail = () => loadCode(() => import('./mail.ts'))
  * Downloads the code that opens the mailbox while the client downloads its own, instead of after
  * that. If it fails, the start of mail tries again, and reports the error.
  */
-export async function preload(waypost: Waypost): Promise<void> {
+export async function preload(waypost: BaseWaypost): Promise<void> {
   const client = getClientEarly(waypost, 'openMail')
   const { auth, identity } = client.options
   const isPersistent = Boolean(auth) || identity !== undefined
@@ -63,7 +63,7 @@ export async function preload(waypost: Waypost): Promise<void> {
  * Starts mail if the identity is persistent, since peers could not reply to a temporary identity.
  * The mailbox is opened right away, because messages may be waiting in it.
  */
-export function open(waypost: Waypost): void {
+export function open(waypost: BaseWaypost): void {
   const host = getFeatureHost(waypost, 'mail')
   if (!host.self.isPersistent) {
     return

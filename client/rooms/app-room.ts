@@ -23,6 +23,7 @@ import {
   MembershipMachine,
 } from '../../protocol/rooms/membership/machine.ts'
 import type {
+  BaseWaypost,
   Fields,
   HandleState,
   Room,
@@ -30,7 +31,6 @@ import type {
   RoomPeer,
   To,
   Via,
-  Waypost,
 } from '../core/api.ts'
 import { nowMs } from '../core/base/clock.ts'
 import {
@@ -45,25 +45,33 @@ import { MachineRunner, oncePerMicrotask } from '../core/base/machine-runner.ts'
 import type { IncomingItem } from '../core/channels/admit-content.ts'
 import { Channels } from '../core/channels/channels.ts'
 import { type ReceivedMessage, readMessage, rejectAndCount } from '../core/channels/messages.ts'
-import type { ChannelOwner, OwnerSendOptions } from '../core/channels/owner.ts'
+import type { ChannelClient, ChannelOwner, OwnerSendOptions } from '../core/channels/owner.ts'
 import { firstSuccess } from '../core/channels/recipients.ts'
-import type { Tracer } from '../core/extensions.ts'
+import type { ClientParts } from '../core/client-parts.ts'
+import type { ClientFeatures, Tracer } from '../core/extensions.ts'
 import { createHandling } from '../core/link/handling.ts'
 import { rejectionError } from '../core/link/send-options.ts'
-import type { ChannelServices } from './client-services.ts'
 import { HostTracker, type MemberEntry, MemberList, OwnMember } from './members.ts'
 import type { RoomConnection, RoomConnectionOptions } from './room-connection.ts'
+import type { RoomServices } from './room-services.ts'
 import { RoomTransport, type TimedOptions, type VersionedPresence } from './room-transport.ts'
 
 /** Like a change of `state`, each of these also causes a `change` event. */
 export const CHANGE_EVENTS = ['join', 'leave', 'update', 'presence', 'host'] as const
 const ROOM_EVENTS = [...CHANGE_EVENTS, 'change', 'missed', 'unapproved'] as const
 
-/** What joining needs from the client (../runtime/client.ts). */
-export interface JoiningClient extends ChannelServices, Starter {
-  readonly api: Waypost
+/** What a room needs from the client (../runtime/client.ts). */
+export interface JoiningClient extends ChannelClient, Starter {
+  readonly api: BaseWaypost
   readonly scope: Pick<OpenHandle, 'follow'>
+  readonly parts: ClientParts
+  readonly features: ClientFeatures | undefined
+}
+
+/** What it needs from the client's peering (../runtime/peering.ts), which owns it. */
+export interface RoomOwner extends RoomServices {
   readonly rooms: Map<string, AppRoom>
+  readonly tracer: Tracer | undefined
   /** Returns a number that is higher than that of any earlier join. */
   nextStay(): number
   createConnection(name: string, options: RoomConnectionOptions): RoomConnection
@@ -82,7 +90,8 @@ type Effect = MembershipEffect<IncomingItem>
 
 export class AppRoom implements ChannelOwner {
   readonly client: JoiningClient
-  readonly waypost: Waypost
+  readonly peering: RoomOwner
+  readonly waypost: BaseWaypost
   readonly name: string
   /** The same as `name`, for the channels. */
   readonly room: string
@@ -121,26 +130,33 @@ export class AppRoom implements ChannelOwner {
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
   #hasUnreportedGap = false
 
-  constructor(client: JoiningClient, name: string, presence: Fields, password: string | undefined) {
+  constructor(
+    client: JoiningClient,
+    peering: RoomOwner,
+    name: string,
+    presence: Fields,
+    password: string | undefined,
+  ) {
     this.client = client
+    this.peering = peering
     this.waypost = client.api
     this.name = name
     this.room = name
     this.password = password
 
     const release = () => {
-      client.rooms.delete(name)
+      peering.rooms.delete(name)
       return this.close()
     }
 
     this.shared = new SharedResource(`the room '${name}'`, ROOM_EVENTS, release, client)
     this.channels = new Channels(this)
     this.self = new OwnMember(this)
-    this.members = new MemberList(client, this.#machine)
+    this.members = new MemberList(peering, this.#machine)
     this.hostTracker = new HostTracker(this)
     this.self.changePresence(presence)
 
-    client.rooms.set(name, this)
+    peering.rooms.set(name, this)
     this.shared.startAfter(client.scope, () => this.#join())
   }
 
@@ -152,13 +168,13 @@ export class AppRoom implements ChannelOwner {
   }
 
   #join(): void {
-    const { client, name, password } = this
-    const stay = client.nextStay()
-    const { credentials: endpoint } = client.parts.identity.connectionKey
+    const { peering, name, password } = this
+    const stay = peering.nextStay()
+    const { credentials: endpoint } = peering.parts.identity.connectionKey
     const credentials = encode(ROOM_CREDENTIALS, { endpoint, stay, passwordProof: NO_BYTES })
 
-    this.connection = client.createConnection(name, { credentials, password })
-    this.transport = new RoomTransport(this, client, stay)
+    this.connection = peering.createConnection(name, { credentials, password })
+    this.transport = new RoomTransport(this, peering, stay)
 
     // If we have entered, and lack only some members' presence, a timeout need not fail the join.
     this.shared.timeoutError = (timeoutMs = 0) =>
@@ -287,7 +303,7 @@ export class AppRoom implements ChannelOwner {
       return 'excluded'
     }
 
-    return this.client.links.blocked.has(endpoint.id) ? 'blocked' : 'visible'
+    return this.peering.links.blocked.has(endpoint.id) ? 'blocked' : 'visible'
   }
 
   /** Lets a feature keep certain members out of the room. */
@@ -301,7 +317,7 @@ export class AppRoom implements ChannelOwner {
     for (const member of this.connection.members) {
       const standing = this.#standingOf(member)
       if (standing === 'excluded') {
-        this.client.links.findByEndpoint(member)?.withdraw(this.name)
+        this.peering.links.findByEndpoint(member)?.withdraw(this.name)
         this.#onDeparted(member, 'revoked')
       } else if (standing === 'blocked') {
         this.transport.addMember(member)
@@ -496,7 +512,7 @@ export class AppRoom implements ChannelOwner {
 
   /** Sends without acknowledgements. Returns the route to the first recipient. */
   #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
-    const { client, members, transport } = this
+    const { peering, members, transport } = this
     const endpoints = to === undefined ? members.current : this.#requireRecipients(to)
 
     if (to === undefined) {
@@ -513,7 +529,7 @@ export class AppRoom implements ChannelOwner {
     }
 
     const [first] = endpoints
-    const firstLink = first && client.links.findByEndpoint(first)
+    const firstLink = first && peering.links.findByEndpoint(first)
     return firstLink?.via ?? 'relay'
   }
 
@@ -592,7 +608,7 @@ export class AppRoom implements ChannelOwner {
   }
 
   get tracer(): Tracer | undefined {
-    return this.client.roomTracer
+    return this.peering.tracer
   }
 
   #throwIfClosed(): void {

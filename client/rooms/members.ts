@@ -29,12 +29,12 @@ import { belongsTo, type Endpoint, parseRecipient, toContact } from '../core/bas
 import type { SharedResource } from '../core/base/handles.ts'
 import { mergePresence } from '../core/base/presence.ts'
 import type { IncomingItem } from '../core/channels/admit-content.ts'
-import type { ChannelServices } from './client-services.ts'
 import type { RoomConnection } from './room-connection.ts'
+import type { RoomServices } from './room-services.ts'
 
 /** The application's room (app-room.ts). */
 interface MembersRoom {
-  readonly client: ChannelServices
+  readonly peering: RoomServices
   readonly connection: RoomConnection
   readonly shared: SharedResource<RoomEvents<Fields>>
   readonly state: HandleState
@@ -62,14 +62,14 @@ export interface MemberEntry {
  * `leave` event. Its entry outlasts both, until its last messages have been delivered.
  */
 export class MemberList {
-  readonly #client: ChannelServices
+  readonly #peering: RoomServices
   readonly #membership: MembershipMachine<IncomingItem>
   /** By connection id. The listed ones are in the order of their `join` events. */
   readonly #entries = new Map<string, MemberEntry>()
   #cachedPeers: readonly RoomPeer<Fields>[] | undefined
 
-  constructor(client: ChannelServices, membership: MembershipMachine<IncomingItem>) {
-    this.#client = client
+  constructor(peering: RoomServices, membership: MembershipMachine<IncomingItem>) {
+    this.#peering = peering
     this.#membership = membership
   }
 
@@ -111,7 +111,7 @@ export class MemberList {
 
   /** A member without a socket can still be reached directly, or through another member. */
   isReachable(member: KnownMember): boolean {
-    const link = this.#client.links.findByEndpoint(member)
+    const link = this.#peering.links.findByEndpoint(member)
     const hasSocket = member.attendance === 'present'
     const isForwardedByMember = link?.hasConfirmedCircuit === true
 
@@ -192,7 +192,7 @@ export class MemberList {
   }
 
   #findVia(member: KnownMember): Via | undefined {
-    const link = this.#client.links.findByEndpoint(member)
+    const link = this.#peering.links.findByEndpoint(member)
 
     // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
     // unreachable in that case.
@@ -240,8 +240,8 @@ export class OwnMember {
   }
 
   get endpoint(): Endpoint {
-    const { client, connection } = this.#room
-    const { id, connectionId } = client.parts.identity
+    const { peering, connection } = this.#room
+    const { id, connectionId } = peering.parts.identity
     return { id, connectionId, access: connection.machine.roster.access.get(connectionId) }
   }
 
@@ -270,7 +270,7 @@ export class OwnMember {
   /** Merges the changes into our presence. This sends nothing. */
   changePresence(changes: Fields): void {
     this.presence = mergePresence(this.presence, changes)
-    this.presenceVersion = this.#room.client.nextUpdateNumber()
+    this.presenceVersion = this.#room.peering.nextUpdateNumber()
     this.markPresenceUnsent()
   }
 

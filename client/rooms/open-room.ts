@@ -8,34 +8,24 @@ import { nowMs, wallClockMs } from '../core/base/clock.ts'
 import { OpenHandle } from '../core/base/handles.ts'
 import { checkOptions } from '../core/base/options.ts'
 import { checkPresence } from '../core/base/presence.ts'
-import { AppRoom, CHANGE_EVENTS, type JoiningClient } from './app-room.ts'
+import { AppRoom, CHANGE_EVENTS, type JoiningClient, type RoomOwner } from './app-room.ts'
+import { roomsByHandle } from './room-handles.ts'
 
 /** The lists of a closed room. React compares arrays by identity. */
 const NOBODY: readonly never[] = []
 
-const roomsByHandle = new WeakMap<object, AppRoom>()
-
-/** Returns what is behind a room that the application has passed to `caller`, ready or not. */
-export function getAppRoom(handle: object, caller: string): AppRoom {
-  const room = roomsByHandle.get(handle)
-  if (room === undefined) {
-    throw new TypeError(`${caller}: the first argument must be a room, from waypost.room()`)
-  }
-
-  return room
-}
-
 export function openRoom(
   client: JoiningClient,
+  peering: RoomOwner,
   name: string,
   options: RoomOptions<Fields> = {},
 ): Room<Fields> {
   checkArguments(name, options)
   const { presence = {}, password } = options
 
-  const existing = client.rooms.get(name)
+  const existing = peering.rooms.get(name)
   if (existing === undefined) {
-    return createHandle(new AppRoom(client, name, presence, password), options)
+    return createHandle(new AppRoom(client, peering, name, presence, password), options)
   }
 
   // Links and features refer to a room by its name alone, so we can be in only one of each name.

@@ -23,8 +23,8 @@ import type { KnownMember } from '../../protocol/rooms/client/roster.ts'
 import { nowMs } from '../core/base/clock.ts'
 import { requireSubtle } from '../core/base/platform.ts'
 import type { CreateSocketQueue, SocketQueue } from '../core/edge/edge-socket.ts'
-import type { ClientServices } from './client-services.ts'
 import { ProofQueue } from './proof-queue.ts'
+import type { RoomServices } from './room-services.ts'
 
 /** What the filter needs from the room's connection (room-connection.ts). */
 export interface FilteredConnection {
@@ -46,7 +46,7 @@ interface ProtectedRoom {
 export async function protectRoom(
   { password, connection }: ProtectedRoom,
   credentials: Uint8Array,
-  owner: ClientServices,
+  owner: RoomServices,
 ): Promise<PasswordFilter> {
   const subtle = requireSubtle('room passwords')
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
@@ -76,11 +76,11 @@ export class PasswordFilter {
   /** The listings with a valid proof that the connection has yet to apply, by `toProofKey`. */
   readonly #proven = new Set<string>()
   readonly #connection: FilteredConnection
-  readonly #owner: ClientServices
+  readonly #owner: RoomServices
   readonly #key: Uint8Array
   readonly #keyDerivedAtMs = nowMs()
 
-  constructor(connection: FilteredConnection, owner: ClientServices, key: Uint8Array) {
+  constructor(connection: FilteredConnection, owner: RoomServices, key: Uint8Array) {
     this.#connection = connection
     this.#owner = owner
     this.#key = key

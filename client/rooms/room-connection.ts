@@ -31,11 +31,11 @@ import { type CreateSocketQueue, EdgeSocket } from '../core/edge/edge-socket.ts'
 import { errorForEndReason } from '../core/edge/socket-error.ts'
 import type { Monitor } from '../core/extensions.ts'
 import type { PeerLink, Relay } from '../core/link/peer-link.ts'
-import type { ClientServices } from './client-services.ts'
 import type { PasswordFilter } from './password-filter.ts'
+import type { RoomServices } from './room-services.ts'
 
-/** What a connection needs from the client (../runtime/client.ts). */
-interface ConnectingClient extends ClientServices {
+/** What a connection needs from the peering (../runtime/peering.ts). */
+interface ConnectionOwner extends RoomServices {
   /** A connection is in this set from its construction until its socket has closed for good. */
   readonly connections: Set<RoomConnection>
   readonly monitor?: Monitor<RoomConnection> | undefined
@@ -112,7 +112,7 @@ export class RoomConnection {
   /** If false, a feature may close the link to a member although we share this room. */
   keepsLinksInUse = true
 
-  readonly #client: ConnectingClient
+  readonly #peering: ConnectionOwner
   readonly #options: RoomConnectionOptions
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
@@ -131,14 +131,14 @@ export class RoomConnection {
   readonly #encrypting = new Set<Promise<unknown>>()
   #isBatchScheduled = false
 
-  constructor(name: string, client: ConnectingClient, options: RoomConnectionOptions = {}) {
-    const { network, identity, edges } = client.parts
+  constructor(name: string, peering: ConnectionOwner, options: RoomConnectionOptions = {}) {
+    const { network, identity, edges } = peering.parts
     const { metadata = NO_BYTES, firstJoinWithinMs = Infinity, isSelective = false } = options
 
     this.name = name
     this.network = network
     this.isCurrent = !isSelective
-    this.#client = client
+    this.#peering = peering
     this.#options = options
 
     this.#socket = new EdgeSocket({
@@ -158,12 +158,12 @@ export class RoomConnection {
       random: Math.random,
       firstJoinWithinMs,
       dropsLostMembers: isSelective,
-      hearsDirectly: (member) => client.links.findByEndpoint(member)?.isKnownOnline ?? false,
+      hearsDirectly: (member) => peering.links.findByEndpoint(member)?.isKnownOnline ?? false,
     })
 
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     this.#entering.promise.catch(() => {}) // `waitUntilJoined` reports the error.
-    client.connections.add(this)
+    peering.connections.add(this)
   }
 
   /** All other endpoints in the room. */
@@ -197,7 +197,7 @@ export class RoomConnection {
 
   async #start(): Promise<void> {
     const { password, credentials = NO_BYTES } = this.#options
-    const { links, parts } = this.#client
+    const { links, parts } = this.#peering
     const options = {
       retryWhile: () => this.#leaving === undefined && this.machine.state !== 'ended',
       shownOn: this.appRoom?.shared,
@@ -218,7 +218,7 @@ export class RoomConnection {
       this.#passwordFilter = await code.protectRoom(
         { password, connection: this },
         credentials,
-        this.#client,
+        this.#peering,
       )
     }
 
@@ -295,7 +295,7 @@ export class RoomConnection {
   #freeName(): void {
     if (this.isCurrent) {
       this.isCurrent = false
-      this.#client.onRoomLeft()
+      this.#peering.onRoomLeft()
     }
   }
 
@@ -322,13 +322,13 @@ export class RoomConnection {
       await withDeadline(Promise.all([sending, this.#closeStreams()]), CLOSE_TIMEOUT_MS, () => {})
     }
 
-    this.#client.monitor?.beforeLeaving(this)
+    this.#peering.monitor?.beforeLeaving(this)
     this.dispatch({ kind: 'leave' })
   }
 
   /** Streams belong to the application's channels, so a feature's room has none. */
   #closeStreams(): Promise<void> | undefined {
-    return this.appRoom === undefined ? undefined : this.#client.streams?.closeRoom(this.name)
+    return this.appRoom === undefined ? undefined : this.#peering.streams?.closeRoom(this.name)
   }
 
   // ---- sending in batches -----------------------------------------------------------------------
@@ -451,7 +451,7 @@ export class RoomConnection {
 
     // The client is idle until the edge answers. A selective room may never need a direct link.
     if (!this.#options.isSelective) {
-      this.#client.links.prepareDirect()
+      this.#peering.links.prepareDirect()
     }
   }
 
@@ -467,7 +467,7 @@ export class RoomConnection {
       case 'ended':
         return this.#onEnded(event.reason)
       case 'drop':
-        return this.#client.dropped(event.reason)
+        return this.#peering.dropped(event.reason)
       default:
         this.#updateLinks(event)
         return this.appRoom?.onEvent(event)
@@ -476,13 +476,13 @@ export class RoomConnection {
 
   /** Passes an event on to the client's links, which all of its rooms share. */
   #updateLinks(event: RoomEvent): void {
-    const client = this.#client
-    const { links } = client
+    const peering = this.#peering
+    const { links } = peering
 
     switch (event.kind) {
       case 'arrived': {
         const { member, hello } = event
-        client.verifyMember(this, member)
+        peering.verifyMember(this, member)
         const link = links.arrived(this, this.#createRelay(member))
 
         // This delivers the messages that came early, so the link must know the sender's rights.
@@ -501,7 +501,7 @@ export class RoomConnection {
       }
 
       case 'departed':
-        client.streams?.onDeparted(event.member, this.name)
+        peering.streams?.onDeparted(event.member, this.name)
         return links.departed(this, event.member, event.departure)
 
       // Messages may still be waiting for its return.
@@ -509,7 +509,7 @@ export class RoomConnection {
         return links.findByEndpoint(event.endpoint)?.withdraw(this.name)
 
       case 'entryChanged':
-        return client.verifyMember(this, event.member)
+        return peering.verifyMember(this, event.member)
 
       case 'reachChanged':
         return links.findByEndpoint(event.member)?.refreshRelay(this)
@@ -526,7 +526,7 @@ export class RoomConnection {
   }
 
   get #links(): PeerLink[] {
-    return this.members.flatMap((member) => this.#client.links.findByEndpoint(member) ?? [])
+    return this.members.flatMap((member) => this.#peering.links.findByEndpoint(member) ?? [])
   }
 
   #onEntered({ isRejoin, isHelloSent }: RoomEventOf<'entered'>): void {
@@ -541,11 +541,11 @@ export class RoomConnection {
     } else if (isHelloSent) {
       // In a large room, only our parent in the key tree has been shown our card.
       const parent = findParentOfNewcomer(this.members)
-      const link = parent && this.#client.links.findByEndpoint(parent)
+      const link = parent && this.#peering.links.findByEndpoint(parent)
       link?.reportKeys()
     }
 
-    this.#client.monitor?.roomEntered(this.name)
+    this.#peering.monitor?.roomEntered(this.name)
     this.#setState('online')
     this.#entering.resolve()
   }
@@ -595,7 +595,7 @@ export class RoomConnection {
       void this.#closeStreams()
     }
 
-    this.#client.connections.delete(this)
+    this.#peering.connections.delete(this)
     this.#freeName()
   }
 }

@@ -52,9 +52,9 @@ import type { IncomingItem } from '../core/channels/admit-content.ts'
 import { type ReceivedMessage, readMessage, rejectAndCount } from '../core/channels/messages.ts'
 import { type Handling, UNACKNOWLEDGED } from '../core/link/handling.ts'
 import { type LinkSendOptions, sendAbortedError } from '../core/link/send-options.ts'
-import type { ChannelServices, ClientServices } from './client-services.ts'
 import type { MemberList } from './members.ts'
 import type { RoomConnection } from './room-connection.ts'
+import type { RoomServices } from './room-services.ts'
 
 /** We remember what this many former members have sent, so that the edge cannot repeat it. */
 const FORMER_SENDERS_MAX = 1_000
@@ -64,7 +64,7 @@ const FORMER_SENDERS_MAX = 1_000
  * the number of each one's last broadcast, by `toStayKey`.
  */
 const getLastBroadcasts = oncePer(
-  (_client: ClientServices) => new BoundedMap<string, number>(4 * FORMER_SENDERS_MAX),
+  (_peering: RoomServices) => new BoundedMap<string, number>(4 * FORMER_SENDERS_MAX),
 )
 
 const toStayKey = ({ member, origin }: Sender) => `${endpointKey(member)} ${origin.stay}`
@@ -118,7 +118,7 @@ interface Sender {
 
 export class RoomTransport {
   readonly #room: TransportRoom
-  readonly #client: ChannelServices
+  readonly #peering: RoomServices
   readonly #origin: Origin
   readonly #keys: RoomKeys<KnownMember>
   readonly #outbox: Outbox<KnownMember>
@@ -145,12 +145,12 @@ export class RoomTransport {
   /** The version of our newest presence that the edge has been given. */
   #publishedVersion = 0
 
-  constructor(room: TransportRoom, client: ChannelServices, stay: number) {
-    const { suite, identity, failures } = client.parts
+  constructor(room: TransportRoom, peering: RoomServices, stay: number) {
+    const { suite, identity, failures } = peering.parts
     const { connection } = room
 
     this.#room = room
-    this.#client = client
+    this.#peering = peering
     this.#origin = { room: room.name, session: identity.session, stay }
     this.#reportFailure = failures.reporter('encrypting a message')
 
@@ -169,7 +169,7 @@ export class RoomTransport {
       random: Math.random,
       roster: this.#keys,
       edgeTimeMs: () => connection.machine.edgeTimeMs(nowMs()),
-      wantsRedundancy: () => client.links.settings.redundancy !== 'off',
+      wantsRedundancy: () => peering.links.settings.redundancy !== 'off',
       seal: (kind, place, body) =>
         kind === 'broadcast'
           ? this.#sealWithKey('messages', { kind, ...place }, body as Uint8Array)
@@ -205,7 +205,7 @@ export class RoomTransport {
 
       if (this.#isOnline && this.#isReceiving && this.#keys.isParentOf(member)) {
         // Its card is on the way, so the link need not ask for it.
-        this.#client.links.findByEndpoint(member)?.reportKeys()
+        this.#peering.links.findByEndpoint(member)?.reportKeys()
         this.#keys.offerTo(member)
       }
     }
@@ -274,7 +274,7 @@ export class RoomTransport {
 
     // The edge makes us reconnect when our right to send changes, and would refuse what is waiting.
     try {
-      this.#room.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
+      this.#room.connection.machine.roster.requireRight(this.#peering.parts.identity, 'send')
     } catch (error) {
       this.#outbox.close(interruptedError(error as WaypostError))
     }
@@ -313,7 +313,7 @@ export class RoomTransport {
     const finished = former && Promise.allSettled(former.opening).then(() => former.inbox.giveUp())
     const getVerify = lazy(async () => {
       await finished
-      return checkCredentials(this.#client.parts.suite, member, endpoint)
+      return checkCredentials(this.#peering.parts.suite, member, endpoint)
     })
 
     const sender: Sender = {
@@ -324,12 +324,12 @@ export class RoomTransport {
       openingBytes: 0,
       lastUnreliable: 0,
       inbox: new Inbox<ReceivedMessage>({
-        backlog: this.#client.links.backlog,
+        backlog: this.#peering.links.backlog,
         deliver: (message) => this.#room.deliverAfterJoin(message),
         discard: (message, reason) =>
           reason === 'repeat'
             ? message.handling.finish()
-            : rejectAndCount(this.#client, message, 'not-in-room'),
+            : rejectAndCount(this.#peering, message, 'not-in-room'),
         ask: (question) => void this.#sendService(sender.member, question),
         missed: () => this.#room.reportMissedAfterJoin(sender.member),
       }),
@@ -338,7 +338,7 @@ export class RoomTransport {
     this.#formerSenders.delete(key)
     this.#senders.set(key, sender)
 
-    const number = getLastBroadcasts(this.#client).get(toStayKey(sender)) ?? 0
+    const number = getLastBroadcasts(this.#peering).get(toStayKey(sender)) ?? 0
     sender.inbox.learn({ number, seenAtMs: 0 }, false)
   }
 
@@ -358,7 +358,7 @@ export class RoomTransport {
   broadcast(message: Uint8Array, options: TimedOptions): Promise<Via> {
     // The call can end before every member has the message, and we then keep trying for the others.
     const { priority = 'normal' } = options
-    const timeoutMs = Math.max(this.#client.links.settings.messageTtlMs, options.timeoutMs)
+    const timeoutMs = Math.max(this.#peering.links.settings.messageTtlMs, options.timeoutMs)
 
     const { sending, cancel } = this.#outbox.broadcast(message, { priority, timeoutMs })
     const deadline = Promise.withResolvers<never>()
@@ -392,14 +392,14 @@ export class RoomTransport {
   }
 
   sendDatagram(to: Endpoint, bytes: Uint8Array): void {
-    const link = this.#client.links.findByEndpoint(to)
+    const link = this.#peering.links.findByEndpoint(to)
     link?.connect()
     link?.sendDatagram(bytes)
   }
 
   /** Sends an unreliable message to a large room. */
   sendUnreliable(message: Uint8Array): void {
-    const header = { kind: 'unreliable', version: this.#client.nextUpdateNumber() } as const
+    const header = { kind: 'unreliable', version: this.#peering.nextUpdateNumber() } as const
 
     this.#sealWithKey('messages', header, message)
       .then((payload) => this.#room.connection.dispatch({ kind: 'broadcast', payload }))
@@ -441,7 +441,7 @@ export class RoomTransport {
     fields: ({ kind: 'broadcast' } & Place) | { kind: 'unreliable' | 'presence'; version: number },
     plaintext: Uint8Array,
   ): Promise<Uint8Array> {
-    const { suite, identity } = this.#client.parts
+    const { suite, identity } = this.#peering.parts
     const key = await this.#keys.forSending(use)
     const header = { ...fields, keyId: key.idBytes, nonce: suite.random(SIZES.nonce) } as Header
     const cipher = key[use] as NonNullable<(typeof key)[KeyUse]>
@@ -450,7 +450,7 @@ export class RoomTransport {
   }
 
   async #append(mark: Mark, payload: Uint8Array): Promise<void> {
-    const limit = this.#client.links.settings.shaper?.waitToBroadcast(payload.length)
+    const limit = this.#peering.links.settings.shaper?.waitToBroadcast(payload.length)
     if (limit !== undefined) {
       await limit.catch(this.#reportFailure)
     }
@@ -459,7 +459,7 @@ export class RoomTransport {
   }
 
   #findOwnWay(member: KnownMember) {
-    const link = this.#client.links.findByEndpoint(member)
+    const link = this.#peering.links.findByEndpoint(member)
     if (link?.isDirectAlive) {
       return 'direct'
     }
@@ -486,7 +486,7 @@ export class RoomTransport {
   }
 
   #sendByLink(to: Endpoint, lane: Lane, bytes: Uint8Array, options: LinkSendOptions) {
-    const link = this.#client.links.findByEndpoint(to)
+    const link = this.#peering.links.findByEndpoint(to)
     if (link === undefined) {
       return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
     }
@@ -507,7 +507,7 @@ export class RoomTransport {
   /** Receives a message of the application that is meant for us alone, or a datagram. */
   receiveMessage(message: ReceivedMessage): void {
     const { endpoint, size, position, handling } = message
-    const reject = (reason: Rejection) => rejectAndCount(this.#client, message, reason)
+    const reject = (reason: Rejection) => rejectAndCount(this.#peering, message, reason)
 
     this.#whenListed(endpoint, position?.stay, size, reject, () => {
       const presence = message.kind === 'presence' ? message : message.senderPresence
@@ -530,7 +530,7 @@ export class RoomTransport {
 
   /** Receives a broadcast's frame, or a message about keys or lost broadcasts. */
   receiveRoomMessage({ from, stay, body, size, via, handling }: ReceivedRoomMessage): void {
-    const reject = (reason: Rejection) => rejectAndCount(this.#client, { handling }, reason)
+    const reject = (reason: Rejection) => rejectAndCount(this.#peering, { handling }, reason)
 
     if (body.kind === 'frame') {
       const receive = () => this.#receiveFrame(from, body.frame, via, handling)
@@ -596,7 +596,7 @@ export class RoomTransport {
     if (fitsRoomPresence(update.presence)) {
       this.#room.onPresence(from, update, source)
     } else {
-      this.#client.dropped('too-large')
+      this.#peering.dropped('too-large')
     }
   }
 
@@ -613,7 +613,7 @@ export class RoomTransport {
     const frame = sender && readFrame(sender.origin, bytes)
 
     if (sender === undefined || frame === undefined || frame.header.kind === 'presence') {
-      return rejectAndCount(this.#client, { handling }, sender ? 'invalid' : 'not-in-room')
+      return rejectAndCount(this.#peering, { handling }, sender ? 'invalid' : 'not-in-room')
     }
 
     const { header } = frame
@@ -623,7 +623,7 @@ export class RoomTransport {
 
     // If we drop a broadcast, we will ask for it again.
     if (isOverloaded) {
-      return rejectAndCount(this.#client, { handling }, 'overloaded')
+      return rejectAndCount(this.#peering, { handling }, 'overloaded')
     }
 
     const opening =
@@ -755,7 +755,7 @@ export class RoomTransport {
     this.#checkMs = nowMs() - startedAtMs
 
     if (!isSigned) {
-      this.#client.dropped('signature')
+      this.#peering.dropped('signature')
     }
 
     return isSigned
@@ -771,7 +771,7 @@ export class RoomTransport {
     const plaintext = key?.[use] && (await frame.decrypt(key[use]))
 
     if (plaintext === undefined) {
-      this.#client.dropped(key ? 'unopened' : 'no-key')
+      this.#peering.dropped(key ? 'unopened' : 'no-key')
     }
 
     return plaintext
@@ -779,7 +779,7 @@ export class RoomTransport {
 
   /** The frame's sender can prolong this wait, so the frame counts towards the backlog. */
   #holdWhile<Result>({ size }: RoomFrame, waiting: Promise<Result>): Promise<Result | undefined> {
-    return this.#client.links.backlog.waitFor(waiting, size + OPENING_OVERHEAD_BYTES)
+    return this.#peering.links.backlog.waitFor(waiting, size + OPENING_OVERHEAD_BYTES)
   }
 
   #readBroadcast(from: Endpoint, bytes: Uint8Array, via: Via, handling = UNACKNOWLEDGED) {
@@ -789,7 +789,7 @@ export class RoomTransport {
       return { ...message, isBroadcast: true }
     }
 
-    this.#client.dropped('malformed')
+    this.#peering.dropped('malformed')
     return undefined
   }
 
@@ -862,7 +862,7 @@ export class RoomTransport {
       inbox.clear()
 
       if (inbox.lastAdded > 0) {
-        getLastBroadcasts(this.#client).set(toStayKey(sender), inbox.lastAdded)
+        getLastBroadcasts(this.#peering).set(toStayKey(sender), inbox.lastAdded)
       }
     }
   }

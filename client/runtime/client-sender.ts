@@ -16,26 +16,38 @@ import {
   parseRecipient,
 } from '../core/base/endpoint.ts'
 import { NO_ROOM } from '../core/channels/messages.ts'
-import type { ChannelOwner, Mailable, OwnerSendOptions } from '../core/channels/owner.ts'
+import type {
+  ChannelClient,
+  ChannelOwner,
+  Mailable,
+  OwnerSendOptions,
+} from '../core/channels/owner.ts'
+import type { ClientParts } from '../core/client-parts.ts'
 import {
+  type ClientFeatures,
   type MessageRouter,
   mailRequiredError,
   OPEN_MAIL_HINT,
   ROUTER_OPTIONS,
 } from '../core/extensions.ts'
+import type { Links } from '../core/link/links.ts'
 import type { PeerLink } from '../core/link/peer-link.ts'
-import type { ChannelServices } from '../rooms/client-services.ts'
 import type { RoomConnection } from '../rooms/room-connection.ts'
 
 const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${OPEN_MAIL_HINT}`
 
 /** What sending needs from the client (client.ts). */
-interface SendingClient extends ChannelServices {
+interface SendingClient extends ChannelClient {
+  readonly parts: ClientParts
+  readonly features: ClientFeatures | undefined
   readonly isClosed: boolean
   readonly closedError: WaypostError | undefined
-  readonly connections: ReadonlySet<RoomConnection>
+  readonly peering:
+    | { readonly links: Links; readonly connections: ReadonlySet<RoomConnection> }
+    | undefined
   readonly shared: ChannelOwner['shared']
   readonly enabledFeatures: ReadonlyMap<string, unknown>
+  findRecipient(id: string, callName: string, getHint: (id: string) => string): PeerLink | undefined
 }
 
 export class ClientSender implements ChannelOwner {
@@ -110,7 +122,7 @@ export class ClientSender implements ChannelOwner {
 
     // To send outside a room, our user needs the right named `mail`, whichever features we use.
     // Only rooms tell us our rights, so we check in each room that we share with the recipient.
-    for (const room of this.client.connections) {
+    for (const room of this.client.peering?.connections ?? []) {
       if (to && room.isCurrent && room.members.some((member) => belongsTo(member, to))) {
         room.machine.roster.requireRight(this.client.parts.identity, 'mail')
       }
@@ -125,7 +137,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
   findLink(to: To): PeerLink | undefined {
-    return this.#findVisibleLink(to, (peer) => this.client.links.findByPeer(peer))
+    return this.#findVisibleLink(to, (peer) => this.#links?.findByPeer(peer))
   }
 
   /**
@@ -134,7 +146,7 @@ export class ClientSender implements ChannelOwner {
    */
   checkAndFindLink(to: To, callName: string): PeerLink | undefined {
     return this.#findVisibleLink(to, (peer) =>
-      this.client.links.findRecipient(peer, callName, adviceForUserId),
+      this.client.findRecipient(peer, callName, adviceForUserId),
     )
   }
 
@@ -151,7 +163,7 @@ export class ClientSender implements ChannelOwner {
 
     // `hasRelay` is false once we no longer share a room or another route with that endpoint.
     const namedLink = connectionId
-      ? this.client.links.findByEndpoint({ id: peer, connectionId })
+      ? this.#links?.findByEndpoint({ id: peer, connectionId })
       : undefined
     const link = namedLink?.hasRelay ? namedLink : findByPeer(peer)
 
@@ -163,7 +175,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the peer id of the user's most recent link. */
   #findPeerOfUser(user: To): PeerId | undefined {
-    const links = [...this.client.links.all.values()]
+    const links = [...(this.#links?.all.values() ?? [])]
     return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
   }
 
@@ -181,12 +193,16 @@ export class ClientSender implements ChannelOwner {
     return this.client.isClosed
   }
 
+  get #links(): Links | undefined {
+    return this.client.peering?.links
+  }
+
   get #router(): MessageRouter | undefined {
     return this.client.features?.extensions.messageRouter
   }
 }
 
-function throwUnreachable(to: To, hint?: string): never {
+export function throwUnreachable(to: To, hint?: string): never {
   const problem = `${describeRecipient(to)} is in no room with this client`
   throw new WaypostError('peer-unreachable', problem, { hint })
 }

@@ -31,7 +31,7 @@ export function startDebugLog(client: Client, options: DebugOptions): void {
   checkOptions('createClient: debug', options, ['values', 'log'])
 
   const { values = false, log: print = printToConsole } = options
-  const prefix = `[waypost ${client.api.connectionId.slice(0, 6)}]`
+  const prefix = `[waypost ${client.attachedApi.connectionId.slice(0, 6)}]`
 
   // An application's faulty function must not keep a message from being delivered.
   const log: Log = (text, ...value) => {
@@ -42,7 +42,7 @@ export function startDebugLog(client: Client, options: DebugOptions): void {
     }
   }
 
-  client.messageLog = createMessageLog(log, values)
+  client.logMessages(createMessageLog(log, values))
   logChanges(client, log)
 }
 
@@ -173,7 +173,7 @@ function* listFacts(client: Client): Iterable<[subject: string, fact: string]> {
   yield [`edge ${report.edge}`, `${edgeState}${formatProblem(edgeProblem)}`]
 
   for (const { name, state, peers } of report.rooms) {
-    const problem = client.findConnection(name)?.disconnectCause
+    const problem = client.peering?.findConnection(name)?.disconnectCause
     yield [`room '${name}'`, `${state}, peers: ${peers}${formatProblem(problem)}`]
   }
 

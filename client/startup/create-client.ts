@@ -1,5 +1,5 @@
-// Implements `createClient()`. Its static imports are all the code that a chat needs for its first
-// message. It returns at once, and the client (../runtime/client.ts) then starts in these steps:
+// Implements the `createClient()` of `waypost/base`, to which with-rooms.ts adds `room()`.
+// It returns at once, and the client (../runtime/client.ts) then starts in these steps:
 //
 // 1. Start the downloads that the options need.
 // 2. With the option `auth`, find out who is logged in (login.ts).
@@ -9,7 +9,12 @@
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { ClientOptions, LoggedInWaypost, ReadyWaypost, Waypost } from '../core/api.ts'
+import type {
+  BaseWaypost,
+  ClientOptions,
+  LoggedInBaseWaypost,
+  ReadyBaseWaypost,
+} from '../core/api.ts'
 import { keepTrying } from '../core/base/keep-trying.ts'
 import { loadCode, withDownloadTimeout } from '../core/base/lazy-code.ts'
 import { isOnDevice } from '../core/base/platform.ts'
@@ -21,7 +26,6 @@ import {
 } from '../core/client-options.ts'
 import { loadIdentities, openParts } from '../core/client-parts.ts'
 import { openSuite } from '../core/identity/open-suite.ts'
-import { sendFirstRequestOfPage } from '../core/login/login-request.ts'
 import type { LoginSession } from '../core/login/login-session.ts'
 import { Client, enableFeature } from '../runtime/client.ts'
 import { loadBuiltIns, startClient } from './start-client.ts'
@@ -31,23 +35,18 @@ export { CLIENT_OPTIONS, LOGIN_OPTIONS } from '../core/client-options.ts'
 const loadLogin = () => loadCode(() => import('./login.ts'))
 
 /**
- * Creates a client, and returns it at once. You can open rooms and documents right away, in any
- * order. The client contacts the edge when something needs it, and keeps trying through outages. If
- * it is refused for good, it closes with the cause in `error`, together with all of its handles.
- *
- * On a server, the client does nothing until you await a `ready`, or make a call such as `send`. So
- * you can create it and open rooms in a module that a server renders. A Node program that only
- * listens must await a `ready`, or use `waypost/node`.
+ * Creates a client without `room()`, for a page that uses only mail, topics or the DHT. Such a page
+ * loads the code for rooms and WebRTC only if it joins a mesh or makes a large download. In all else,
+ * this is the `createClient()` of `waypost`.
  *
  * @example
- * const waypost = createClient({ edge: '/edge', auth: '/api/waypost' })
- * const room = waypost.room('lobby')
+ * const waypost = createClient({ edge: '/edge' })
  */
 export function createClient(
   options: ClientOptions & Required<Pick<ClientOptions, 'auth'>>,
-): Waypost<LoggedInWaypost>
-export function createClient(options: ClientOptions): Waypost
-export function createClient(options: ClientOptions): Waypost {
+): BaseWaypost<LoggedInBaseWaypost>
+export function createClient(options: ClientOptions): BaseWaypost
+export function createClient(options: ClientOptions): BaseWaypost {
   if (isOnDevice()) {
     return createAndStart(options)
   }
@@ -57,7 +56,7 @@ export function createClient(options: ClientOptions): Waypost {
 }
 
 /** Throws at once if an option is invalid. An idle client checks most values when it starts. */
-export function createAndStart(options: ClientOptions): Waypost {
+export function createAndStart(options: ClientOptions): BaseWaypost {
   checkPlatform()
   parseOptions(options)
 
@@ -94,7 +93,7 @@ async function startOnce(client: Client): Promise<Client> {
 
   // The login's request travels while everything else goes on.
   if (options.auth) {
-    client.loginRequest = sendFirstRequestOfPage(options.auth, options, client.rooms)
+    client.beginLogin(options.auth, options)
   }
 
   // A document that the application opens right away can show its stored copy before the client
@@ -183,7 +182,7 @@ async function openClient(
 function startSecondClient(
   first: Client,
   { signal: _, ...options }: ClientOptions,
-): Promise<ReadyWaypost> {
+): Promise<ReadyBaseWaypost> {
   const { api } = new Client(options, startOnce)
 
   const openMail = first.enabledFeatures.get('mail')

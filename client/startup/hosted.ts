@@ -20,6 +20,7 @@ import type { OpenIdentity } from '../core/identity/open-identity.ts'
 import { openSuite } from '../core/identity/open-suite.ts'
 import { Client } from '../runtime/client.ts'
 import { attachClient, loadBuiltIns } from './start-client.ts'
+import { addRooms } from './with-rooms.ts'
 
 // server/member/ needs these to implement `Rows` on top of the Durable Object's storage.
 export { type Fence, wrapStorageErrors } from '../core/identity/database/database.ts'
@@ -43,7 +44,7 @@ export interface HostedOptions {
 /** The client starts when its `ready` is awaited, and tries only once. */
 export function createHostedClient(options: HostedOptions): Waypost {
   const start = (client: Client) => startHosted(client, options)
-  return new Client({ edge: options.edge.href }, start).api
+  return addRooms(new Client({ edge: options.edge.href }, start).api)
 }
 
 async function startHosted(client: Client, options: HostedOptions): Promise<Client> {

@@ -45,7 +45,7 @@ type OpenClient = (options: ClientOptions, login: LoginSession) => Promise<Clien
 /** `loginRequest` is the first request to the handler, if the caller has already sent it. */
 export async function startWithLogin(
   loginOptions: LoginOptions,
-  { loginRequest, rooms }: Pick<Client, 'loginRequest' | 'rooms'>,
+  { loginRequest, listOpenRooms }: Pick<Client, 'loginRequest' | 'listOpenRooms'>,
   open: OpenClient,
 ): Promise<Client> {
   checkLoginOptions(loginOptions)
@@ -61,7 +61,8 @@ export async function startWithLogin(
 
   // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
-  const request = loginRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get(), rooms)
+  const request =
+    loginRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get(), listOpenRooms)
   const { user, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
   const { network, userId } = user
   if (userId !== (expectedUserId ?? userId)) {
@@ -103,7 +104,7 @@ export async function startWithLogin(
     },
   )
 
-  if (!isReplacing && serverKnowsOtherIdentity(session, client.api.id)) {
+  if (!isReplacing && serverKnowsOtherIdentity(session, client.attachedApi.id)) {
     throw conflictError(session)
   }
 

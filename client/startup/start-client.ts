@@ -1,7 +1,7 @@
 // Gives a client its parts, and opens its features. The application chooses most of those by
 // importing them. The built-ins follow from the client's options instead.
 
-import type { ClientOptions, DebugOptions, ReadyWaypost } from '../core/api.ts'
+import type { ClientOptions, DebugOptions, ReadyBaseWaypost } from '../core/api.ts'
 import { setDeadline } from '../core/base/deadline.ts'
 import { type LoadOptions, loadCode } from '../core/base/lazy-code.ts'
 import type { ClientParts, LocalParts } from '../core/client-parts.ts'
@@ -16,7 +16,7 @@ const REPORTS_DELAY_MS = 1_500
 interface BuiltIn {
   /** Called before the client is attached. Throws if the edges' addresses are not acceptable. */
   checkEdges?(urls: readonly URL[]): void
-  open?(waypost: ReadyWaypost): unknown
+  open?(waypost: ReadyBaseWaypost): unknown
   /** With a persistent identity, `ready` waits for this after all features have opened. */
   finishStartup?(client: Client, signal: AbortSignal): Promise<void>
 }
@@ -66,7 +66,7 @@ export async function startClient(
   api.signal.throwIfAborted()
 
   const edges = new Edges(urls, parts)
-  return attachClient(client, { ...parts, edges, iceServers }, builtIns, startBackgroundWork)
+  return attachClient(client, { ...parts, edges, iceServers }, builtIns, startReports)
 }
 
 /** Gives the client its parts, opens its features, and resolves when it is ready. */
@@ -76,11 +76,11 @@ export async function attachClient(
   builtIns: readonly BuiltIn[],
   onAttached?: (client: Client) => void,
 ): Promise<Client> {
-  const { api } = client
   client.attach(parts, async () => {
     const userChecks = await loadUserChecks()
-    userChecks.open?.(api)
+    userChecks.open?.(client.attachedApi)
   })
+  const api = client.attachedApi
 
   // A feature that is enabled from now on opens by itself.
   const openers = [...client.enabledFeatures.values()]
@@ -101,18 +101,22 @@ export async function attachClient(
   return client
 }
 
-/** Once a socket is open, starts the client's periodic reports to the edge. */
-function startBackgroundWork(client: Client): void {
+/** Starts the client's periodic reports to the edge once it has a room, whose socket carries them. */
+function startReports(client: Client): void {
   const { edges, failures } = client.parts
   const options = { retryWhile: () => !client.isClosed }
 
   const stopWaiting = edges.events.add('online', () => {
+    if (!client.peering?.connections.size) {
+      return
+    }
+
     stopWaiting()
 
     setDeadline({ timeoutMs: REPORTS_DELAY_MS, signal: edges.client.closed }, (reason) => {
       if (reason === 'timeout') {
         loadReports(options)
-          .then((reports) => (client.isClosed ? undefined : reports.open?.(client.api)))
+          .then((reports) => (client.isClosed ? undefined : reports.open?.(client.attachedApi)))
           .catch(failures.reporter('starting the reports'))
       }
     })

@@ -6,7 +6,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import type { Edges } from '../core/edge/edges.ts'
 import type { Storage } from '../core/identity/storage.ts'
-import { applyBlocked, BLOCKED_PREFIX } from '../rooms/blocked-peers.ts'
+import { applyBlocked, BLOCKED_PREFIX } from '../runtime/blocked-peers.ts'
 import type { Client } from '../runtime/client.ts'
 
 export { getUsers as open } from '../features/users/index.ts'

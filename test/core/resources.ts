@@ -47,13 +47,17 @@ const ROOM_TRANSPORT: Resources = [
 
 const PEER_LINK: Resources = [{ '#machine': LINK, '#secure': ['#openingBytes'] }]
 
-/** A client that is still in its rooms, and whose calls have all settled. */
-export const IDLE_CLIENT: Resources = [
+const IDLE_PEERING: Resources = [
   { 'rooms.*': [{ channels: CHANNELS, transport: ROOM_TRANSPORT, '#machine': MEMBERSHIP }] },
   { 'connections.*': ['#leaving', '#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
-  { 'links.all.*': PEER_LINK },
-  { 'links.backlog': ['#entries', '#bytes'] },
-  { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },
+  { '#links.all.*': PEER_LINK },
+  { '#links.backlog': ['#entries', '#bytes'] },
+  { '#streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },
 ]
 
-export const CLOSED_CLIENT: Resources = ['rooms', 'connections', { links: ['all'] }]
+/** A client that is still in its rooms, and whose calls have all settled. */
+export const IDLE_CLIENT: Resources = [{ '#peering': IDLE_PEERING }]
+
+export const CLOSED_CLIENT: Resources = [
+  { '#peering': ['rooms', 'connections', { '#links': ['all'] }] },
+]

@@ -9,6 +9,7 @@ import type { Member } from '../contract/members.ts'
 import { fieldOf } from '../support/released.ts'
 
 export const clientOf = ({ tab }: Pick<Member, 'tab'>) => tab.device.team.sdk.getClient(tab.waypost)
+export const peeringOf = (member: Pick<Member, 'tab'>) => clientOf(member).peering!
 
 export class EdgeInClient {
   readonly connection
@@ -21,7 +22,7 @@ export class EdgeInClient {
   readonly #deliver: (event: RoomEvent) => void
 
   constructor(member: Member) {
-    const connection = clientOf(member).findConnection(member.room.name)!
+    const connection = peeringOf(member).findConnection(member.room.name)!
     const passwordFilter = fieldOf(connection, '#filter') as EventFilter | undefined
 
     this.connection = connection

@@ -4,9 +4,9 @@
 import { pbkdf2Sync } from 'node:crypto'
 import { expect, it, vi } from 'vitest'
 import { openSuite } from '../../client/core/identity/open-suite.ts'
-import type { ClientServices } from '../../client/rooms/client-services.ts'
 import { protectRoom } from '../../client/rooms/password-filter.ts'
 import type { RoomConnection } from '../../client/rooms/room-connection.ts'
+import type { RoomServices } from '../../client/rooms/room-services.ts'
 import { hex } from '../core/crypto/golden.ts'
 import { goldenEndpoint } from '../core/crypto/golden-endpoint.ts'
 import { hmac, join } from '../core/crypto/node-crypto.ts'
@@ -16,7 +16,7 @@ it('has the golden tag and proof', async () => {
   const suite = await openSuite()
   const owner = {
     parts: { suite, identity: { bytes: peer, session } },
-  } as unknown as ClientServices
+  } as unknown as RoomServices
   const calls = { setPasswordTag: vi.fn(), setFilter: vi.fn(), dispatch: vi.fn() }
   const connection = { network: 'main', name: 'lobby', ...calls } as unknown as RoomConnection
 

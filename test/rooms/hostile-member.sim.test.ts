@@ -18,7 +18,7 @@ import {
 } from '../../protocol/rooms/delivery/frames.ts'
 import { fillRoom, type Member, numbers, watch } from '../contract/members.ts'
 import { SECOND, startTeam, type Team } from '../sim/clients/team.ts'
-import { clientOf } from './edge-in-client.ts'
+import { clientOf, peeringOf } from './edge-in-client.ts'
 
 let team: Team
 beforeEach(async () => {
@@ -31,8 +31,8 @@ const LARGE_BYTES = 15 * MIB
 const OTHER_BUFFERS_MIB = 4
 const STAY = { room: 'lobby', stay: 1 }
 
-const linkOf = (from: Member, to: Member) => clientOf(from).links.findRecipient(to.id, 'send')!
-const transportOf = (member: Member) => clientOf(member).findRoom('lobby')!.transport
+const linkOf = (from: Member, to: Member) => clientOf(from).findRecipient(to.id, 'send')!
+const transportOf = (member: Member) => peeringOf(member).findRoom('lobby')!.transport
 const encodeForRoom = (body: RoomMessageBody) => encode(ROOM_MESSAGE, { ...STAY, body })
 
 /** The size of all buffers in this process. The second collection ends the work of the first. */
@@ -53,7 +53,7 @@ function neverFinish(member: Member, messageBytes: number): void {
     }
   }
 
-  Object.assign(clientOf(member).links.settings, { shaper: { createGate, countMessage() {} } })
+  Object.assign(peeringOf(member).links.settings, { shaper: { createGate, countMessage() {} } })
 }
 
 /** Each prepares a member, and returns a large message that its receiver cannot deliver. */
@@ -122,7 +122,7 @@ describe('a member with many places', () => {
       await team.advance(2 * SECOND)
     }
 
-    const counts = [bob, cy].map((eve) => clientOf(ada).streams?.count(linkOf(ada, eve)))
+    const counts = [bob, cy].map((eve) => peeringOf(ada).streams?.count(linkOf(ada, eve)))
     expect(counts).toEqual([4_096 - 2_500, 2_500])
   })
 })

@@ -7,7 +7,7 @@ import { FORMER_HOLDER_MS } from '../../protocol/rooms/delivery/keys.ts'
 import { fillRoom, join, type Member, numbers, ROOM_SIZES, watch } from '../contract/members.ts'
 import { FakeRequest } from '../sim/clients/platform/http.ts'
 import { HOUR, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
-import { clientOf, EdgeInClient } from './edge-in-client.ts'
+import { clientOf, EdgeInClient, peeringOf } from './edge-in-client.ts'
 
 const ADMIN_TOKEN = 'a token for the administrator of the simulated edge'
 const [SMALL, LARGE] = ROOM_SIZES as [number, number]
@@ -140,7 +140,7 @@ it('clients replace their cards after a day, without a leave or a lost message',
   ada.events.length = 0
   bob.events.length = 0
 
-  const cardNumbers = () => [ada, bob].map((member) => clientOf(member).links.ownKeys.cardNumber)
+  const cardNumbers = () => [ada, bob].map((member) => peeringOf(member).links.ownKeys.cardNumber)
   expect(cardNumbers()).toEqual([1, 1])
   const atBob = new EdgeInClient(bob)
 

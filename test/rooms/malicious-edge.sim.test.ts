@@ -15,7 +15,7 @@ import {
 } from '../contract/members.ts'
 import { MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
 import { flipped } from '../support/tampering.ts'
-import { clientOf, EdgeInClient } from './edge-in-client.ts'
+import { clientOf, EdgeInClient, peeringOf } from './edge-in-client.ts'
 
 let team: Team
 beforeEach(async () => {
@@ -78,7 +78,7 @@ describe.each(ROOM_SIZES)('in a room of %i, the edge', (size) => {
     await talk(dan, bob, 10)
     await dan.tab.close()
     await team.advance(MINUTE)
-    expect(clientOf(bob).links.findRecipient(dan.id, 'send')).toBeUndefined()
+    expect(clientOf(bob).findRecipient(dan.id, 'send')).toBeUndefined()
 
     const stay = edge.recording.filter(({ kind }) => kind === 'arrived' || kind === 'received')
     edge.inject(...stay)
@@ -155,7 +155,7 @@ describe('the edge', () => {
     const tab = await team.device('ada', 'stolen phone').open({ features: [] })
     const thief = clientOf({ tab })
     const { session, connectionKey } = thief.parts.identity
-    const hello = await tab.run(() => thief.links.ownKeys.cardFrame('both'))
+    const hello = await tab.run(() => thief.peering!.links.ownKeys.cardFrame('both'))
 
     const stayAndProof = adasListing.credentials.subarray(connectionKey.credentials.length)
     const credentials = concat([connectionKey.credentials, stayAndProof])
@@ -168,7 +168,8 @@ describe('the edge', () => {
     })
     await team.advance(SECOND)
 
-    const { drops, links } = clientOf(bob)
+    const { drops } = clientOf(bob)
+    const { links } = peeringOf(bob)
     expect([drops.of('not-a-member'), drops.of('wrong-peer')]).toEqual([1, 1])
     expect(links.findByEndpoint(thief.parts.identity)).toBeUndefined()
   })

@@ -18,7 +18,30 @@ import type { Room, RoomArguments } from './rooms.ts'
  * A client, as returned by `createClient()`. An application usually has one, and opens its rooms,
  * channels and documents through it. Its `state` is `offline` while it cannot reach the edge.
  */
-export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends Omit<Handle, 'on'> {
+export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends BaseWaypost<Ready> {
+  /**
+   * Joins a room, creating it if necessary. Each call returns its own `Handle`, at once.
+   *
+   * The room keeps trying through outages, also if the page opens during one, and while its `error`
+   * is `room-full`. It closes with the cause if it is refused for good, such as `not-allowed` if
+   * the token does not cover it. Watch `room.state` to show that in your UI.
+   *
+   * @example
+   * const room = waypost.room('lobby', { presence: { name: 'Ada' } })
+   * room.on('join', (peer) => console.log(`${peer.presence.name} is here`))
+   */
+  room<Presence extends object = DeclaredPresence>(
+    name: string,
+    ...options: RoomArguments<Presence>
+  ): Room<Presence>
+}
+
+/**
+ * A client without `room()`, as returned by the `createClient()` of `waypost/base`. Every `Waypost`
+ * is one too. Its `state` is `offline` while it cannot reach the edge.
+ */
+export interface BaseWaypost<Ready extends ReadyBaseWaypost = ReadyBaseWaypost>
+  extends Omit<Handle, 'on'> {
   /**
    * Resolves once the client has its identity. That does not need the edge, except that a user's
    * first start on a device waits up to ten seconds for it. With `auth`, the client first asks your
@@ -46,21 +69,6 @@ export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends Omit
    * `peer.connectionId`. It is set once the client is ready.
    */
   readonly connectionId: string | undefined
-  /**
-   * Joins a room, creating it if necessary. Each call returns its own `Handle`, at once.
-   *
-   * The room keeps trying through outages, also if the page opens during one, and while its `error`
-   * is `room-full`. It closes with the cause if it is refused for good, such as `not-allowed` if
-   * the token does not cover it. Watch `room.state` to show that in your UI.
-   *
-   * @example
-   * const room = waypost.room('lobby', { presence: { name: 'Ada' } })
-   * room.on('join', (peer) => console.log(`${peer.presence.name} is here`))
-   */
-  room<Presence extends object = DeclaredPresence>(
-    name: string,
-    ...options: RoomArguments<Presence>
-  ): Room<Presence>
   /**
    * Returns a channel for messages to any peer that is connected to this client, whatever the room.
    * The same name returns the same channel. After `openMail()`, these channels also reach peers
@@ -141,6 +149,18 @@ export interface LoggedInWaypost extends ReadyWaypost {
    * are also known offline. They can be undefined only if your `Claims` have no required field. The
    * `status` event reports a change.
    */
+  readonly claims: LoginClaims['claims']
+}
+
+/** Like `ReadyWaypost`, for a client from `waypost/base`. */
+export interface ReadyBaseWaypost extends BaseWaypost {
+  readonly id: PeerId
+  readonly connectionId: string
+}
+
+/** Like `LoggedInWaypost`, for a client from `waypost/base`. */
+export interface LoggedInBaseWaypost extends ReadyBaseWaypost {
+  readonly userId: string
   readonly claims: LoginClaims['claims']
 }
 

@@ -42,7 +42,7 @@ interface RoomReceiver extends AdmittingRoom {
   readonly channels: StreamChannels<RoomPeer<Fields>>
 }
 
-/** What streams need from the client (../../runtime/client.ts). */
+/** What streams need from the client and its peering (../../runtime/peering.ts). */
 export interface StreamsClient {
   readonly parts: ClientParts
   readonly links: Links
@@ -50,7 +50,7 @@ export interface StreamsClient {
   /** Finds a room that the application has joined. */
   findRoom(name: string): RoomReceiver | undefined
   /** The receivers of streams by label. Streams with other labels are refused. */
-  readonly streamHandlers: Map<string, StreamHandler>
+  readonly streamHandlers: ReadonlyMap<string, StreamHandler>
   dropped(reason: DropReason): void
 }
 

@@ -87,7 +87,7 @@ export interface SignOutClient {
     /** Set if the client was connected with the option `auth`. */
     readonly login?: Login | undefined
   }
-  hasEditsInMemory?(): boolean
+  readonly unsavedEditChecks: ReadonlySet<() => boolean>
   readonly isClosed: boolean
   /** Undefined until the first feature opens. */
   readonly features: { readonly extensions: SignOutHooks } | undefined

@@ -147,7 +147,7 @@ async function waitUntilSent(
     await sleep(UNSENT_POLL_MS)
 
     unsent = await describeUnsentWork(hooks, getStorage)
-    if (unsent.length === 0 && client.hasEditsInMemory?.()) {
+    if (unsent.length === 0 && [...client.unsavedEditChecks].some((hasEdits) => hasEdits())) {
       unsent = ['edits that it could not store']
     }
 

@@ -68,15 +68,15 @@ export interface FirstRequest extends SentRequest {
   readonly previousUser: string | undefined
 }
 
-/** The rooms that the application has opened, by name. */
-export type OpenRooms = ReadonlyMap<string, unknown>
+/** Returns the names of the rooms that the application has opened. */
+type ListRooms = () => readonly string[]
 
 /** Asks who is logged in. */
 export function sendFirstRequest(
   auth: Auth,
   { userId, secret, replace, signal: callerSignal }: ClientOptions,
   lastUser: string | undefined,
-  rooms: OpenRooms,
+  listRooms: ListRooms,
 ): FirstRequest {
   // If the application expects another user, the last one is a stranger to this client.
   const isExpected = userId === undefined || lastUser?.slice(lastUser.indexOf('/') + 1) === userId
@@ -94,7 +94,7 @@ export function sendFirstRequest(
   // An application usually opens its first rooms just after creating the client. We let it finish,
   // because a user with many rooms would otherwise need a second request for their tokens.
   const request = Promise.resolve().then((): LoginRequest => {
-    const scopes = [...rooms.keys()].slice(0, SCOPES_MAX)
+    const scopes = listRooms().slice(0, SCOPES_MAX)
     return { action: 'connect', wantsSecret, scopes }
   })
 
@@ -108,7 +108,7 @@ export function sendFirstRequest(
 export function sendFirstRequestOfPage(
   auth: Auth,
   options: ClientOptions,
-  rooms: OpenRooms,
+  listRooms: ListRooms,
 ): FirstRequest | undefined {
   const storage = pageStorage()
   if (!storage) {
@@ -116,7 +116,7 @@ export function sendFirstRequestOfPage(
   }
 
   const previousUser = storage.getItem(lastUserKey(auth)) ?? undefined
-  return sendFirstRequest(auth, options, previousUser, rooms)
+  return sendFirstRequest(auth, options, previousUser, listRooms)
 }
 
 /** A browser that denies access to `localStorage` throws, or has null in its place. */

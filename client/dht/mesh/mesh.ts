@@ -31,12 +31,12 @@ import {
 } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
 import {
+  type BaseWaypost,
   type FeatureHost,
   getConnectivity,
   getFeatureHost,
   MachineRunner,
   perPeer,
-  type Waypost,
 } from '../../host/index.ts'
 import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
 import {
@@ -88,7 +88,7 @@ function secureRandom(): number {
  * Joins the mesh. The mesh has its own feature host, so that its messages and status are separate
  * from those of the rest of the DHT.
  */
-export function openMesh(waypost: Waypost): Mesh {
+export function openMesh(waypost: BaseWaypost): Mesh {
   const host = getFeatureHost(waypost, 'mesh')
   host.peers.requireRight('dht')
   const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))

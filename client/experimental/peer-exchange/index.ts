@@ -1,6 +1,6 @@
 // The feature that applications import from `waypost/experimental/network`.
 
-import { enableFeature, type Waypost } from '../../host/index.ts'
+import { type BaseWaypost, enableFeature } from '../../host/index.ts'
 import { open } from './open.ts'
 
 /**
@@ -11,6 +11,6 @@ import { open } from './open.ts'
  * @example
  * enablePeerExchange(createClient({ edge: ['/edge'] }))
  */
-export function enablePeerExchange(waypost: Waypost): void {
+export function enablePeerExchange(waypost: BaseWaypost): void {
   enableFeature(waypost, 'peerExchange', open)
 }

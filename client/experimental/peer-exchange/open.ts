@@ -3,7 +3,7 @@
 
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { extendDht, ownAnnouncement } from '../../dht/index.ts'
-import { getEdges, getFeatureHost, type Waypost } from '../../host/index.ts'
+import { type BaseWaypost, getEdges, getFeatureHost } from '../../host/index.ts'
 import { PeerExchange } from './peer-exchange.ts'
 import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
 
@@ -13,7 +13,7 @@ import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
  */
 const START_AFTER_MS = 5_000
 
-export function open(waypost: Waypost): void {
+export function open(waypost: BaseWaypost): void {
   const host = getFeatureHost(waypost, 'peer-exchange')
   host.peers.requireRight('dht')
 

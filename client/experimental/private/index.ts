@@ -10,6 +10,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { checkPeerId, type PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS, type Layer } from '../../../protocol/experimental/private/directory.ts'
 import {
+  type BaseWaypost,
   checkChoice,
   checkOptions,
   type FeatureHost,
@@ -23,7 +24,6 @@ import {
   oncePer,
   type Resource,
   shareResource,
-  type Waypost,
 } from '../../host/index.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
@@ -67,7 +67,7 @@ interface Settings {
  * const address = await routes.address()
  */
 export function openPrivateRoutes(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: PrivateRoutesOptions = {},
 ): PrivateRoutes {
   const settings = readSettings(options)

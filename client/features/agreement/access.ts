@@ -4,7 +4,7 @@
 // Keys that begin with `waypost/` are reserved for features. The application never sees their
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
 
-import type { Endpoint, FeatureHost, Handle, Waypost } from '../../host/index.ts'
+import type { BaseWaypost, Endpoint, FeatureHost, Handle } from '../../host/index.ts'
 import type { Decision } from './api.ts'
 import type { Claimant, Claims } from './claims.ts'
 import type { RunningMember } from './member.ts'
@@ -12,7 +12,7 @@ import type { Proposals } from './proposals.ts'
 import { endpointsWithSendRight, type Scope } from './scope.ts'
 
 export interface AgreementAccess {
-  readonly waypost: Waypost
+  readonly waypost: BaseWaypost
   /** The id of the agreement. */
   readonly id: string
   /** The members that are not banned. */
@@ -46,7 +46,7 @@ interface AgreementParts {
 
 /** What is behind an object that `openAgreement` has returned. */
 interface OpenAgreement {
-  readonly waypost: Waypost
+  readonly waypost: BaseWaypost
   /** The room in which the members meet. */
   readonly name: string
   /** Its handle on the agreement that all callers share, as a parent for what they share too. */

@@ -8,6 +8,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { checkProof } from '../../../protocol/features/agreement/crypto/proofs.ts'
 import { NETWORK_ROOM } from '../../../protocol/features/agreement/settings.ts'
 import {
+  type BaseWaypost,
   checkOptions,
   delayClose,
   type FeatureHandle,
@@ -20,7 +21,6 @@ import {
   type Resource,
   type Room,
   shareResource,
-  type Waypost,
 } from '../../host/index.ts'
 import { registerAgreement } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
@@ -65,7 +65,7 @@ const getCallers = /* @__PURE__ */ oncePer((_: Resource<AgreementEvents>): Calle
  * agreement.on('decision', ({ key, value }) => console.log(key, value))
  */
 export function openAgreement<Value = unknown>(
-  target: AnyRoom | Waypost,
+  target: AnyRoom | BaseWaypost,
   options: AgreementOptions<Value> = {},
 ): Agreement<Value> {
   const untypedOptions = options as AgreementOptions
@@ -115,7 +115,7 @@ export function openAgreement<Value = unknown>(
 
 /** Adds a handle to the agreement that all callers share. Without a room, it is the network's. */
 function shareAgreement(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   room: AnyRoom | undefined,
 ): FeatureHandle<AgreementEvents, SharedAgreement> {
   const name = room?.name ?? NETWORK_ROOM
@@ -174,9 +174,9 @@ export async function verifyDecision<Value = unknown>(
   } as VerifiedDecision<Value>
 }
 
-/** Only the client has a `room` method. Anything else must be a room. */
-function isClient(target: AnyRoom | Waypost): target is Waypost {
-  return typeof (target as Waypost | undefined)?.room === 'function'
+/** Only a client has a `signOut` method. Anything else must be a room. */
+function isClient(target: AnyRoom | BaseWaypost): target is BaseWaypost {
+  return typeof (target as BaseWaypost | undefined)?.signOut === 'function'
 }
 
 function checkAgreementOptions(options: AgreementOptions): void {

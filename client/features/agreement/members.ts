@@ -7,7 +7,7 @@ import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { MEMBERS_MAX, VALIDATORS_MAX } from '../../../protocol/features/agreement/limits.ts'
 import { sortPeers } from '../../../protocol/features/agreement/peer-order.ts'
 import { getUsers } from '../../features/users/index.ts'
-import type { Endpoint, FeatureHost, Waypost } from '../../host/index.ts'
+import type { BaseWaypost, Endpoint, FeatureHost } from '../../host/index.ts'
 import type { MemberList } from './api.ts'
 import { chooseDevice, type DeviceName } from './device-names.ts'
 
@@ -80,7 +80,7 @@ interface MemberIds {
 }
 
 /** Looks up the peer ids of the members that are given by their user ids. */
-function findMemberIds(waypost: Waypost, members: MemberList): Promise<MemberIds[]> {
+function findMemberIds(waypost: BaseWaypost, members: MemberList): Promise<MemberIds[]> {
   const resolve = async (member: MemberList[number]): Promise<MemberIds> => {
     if (typeof member === 'string') {
       return { id: member, previousIds: [] }
@@ -95,7 +95,7 @@ function findMemberIds(waypost: Waypost, members: MemberList): Promise<MemberIds
 
 /** Resolves to true if `peers` holds exactly the expected members, under any of their ids. */
 export async function matchesMembers(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   expected: MemberList,
   peers: readonly string[],
 ): Promise<boolean> {
@@ -137,7 +137,7 @@ export async function resolveMembership(
   return { members, validators: namedValidators ?? [], devices }
 }
 
-async function toSortedIds(waypost: Waypost, list: MemberList): Promise<string[]> {
+async function toSortedIds(waypost: BaseWaypost, list: MemberList): Promise<string[]> {
   const found = await findMemberIds(waypost, list)
   return sortPeers(found.map(({ id }) => id))
 }

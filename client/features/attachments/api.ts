@@ -1,6 +1,6 @@
 // The public types of attachments.
 
-import type { Waypost } from '../../host/index.ts'
+import type { BaseWaypost } from '../../host/index.ts'
 
 /**
  * A reference to an encrypted file at the edge. It is plain JSON, so you can store it in a document
@@ -72,7 +72,7 @@ export interface Attachments {
    * const photo = await attachments.upload(waypost, new File(['a photo'], 'photo.jpg'))
    * await waypost.channel('chat').send({ photo }, { to: { userId: 'bob' } })
    */
-  upload(waypost: Waypost, file: Blob, options?: AttachmentUploadOptions): Promise<Attachment>
+  upload(waypost: BaseWaypost, file: Blob, options?: AttachmentUploadOptions): Promise<Attachment>
   /**
    * Downloads, verifies and decrypts an attachment. The file is safe to put into an object URL: a
    * type that could run scripts, such as HTML or SVG, becomes `application/octet-stream`.
@@ -85,7 +85,7 @@ export interface Attachments {
    * const file = await attachments.download(waypost, photo)
    */
   download(
-    waypost: Waypost,
+    waypost: BaseWaypost,
     attachment: Attachment,
     options?: AttachmentDownloadOptions,
   ): Promise<File>
@@ -100,7 +100,7 @@ export interface Attachments {
    * await stream.pipeTo(new WritableStream({ write: (bytes) => console.log(bytes.length) }))
    */
   stream(
-    waypost: Waypost,
+    waypost: BaseWaypost,
     attachment: Attachment,
     options?: AttachmentTransferOptions,
   ): Promise<ReadableStream<Uint8Array>>
@@ -113,5 +113,9 @@ export interface Attachments {
    * const photo = await attachments.upload(waypost, new File(['a photo'], 'photo.jpg'))
    * await attachments.delete(waypost, photo)
    */
-  delete(waypost: Waypost, attachment: Attachment, options?: AttachmentCallOptions): Promise<void>
+  delete(
+    waypost: BaseWaypost,
+    attachment: Attachment,
+    options?: AttachmentCallOptions,
+  ): Promise<void>
 }

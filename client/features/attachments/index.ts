@@ -19,6 +19,7 @@ import {
   parseReference,
 } from '../../../protocol/features/attachments/reference.ts'
 import {
+  type BaseWaypost,
   checkDuration,
   checkOptions,
   extendCore,
@@ -26,7 +27,6 @@ import {
   getFeatureHost,
   nowMs,
   oncePer,
-  type Waypost,
   whenReady,
 } from '../../host/index.ts'
 import type {
@@ -63,7 +63,7 @@ const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
 
 export async function upload(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   file: Blob,
   options: AttachmentUploadOptions = {},
 ): Promise<Attachment> {
@@ -83,7 +83,7 @@ export async function upload(
  * which stores it on this device. Without that function, it rejects like `upload()`.
  */
 export async function attachFile(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   file: Blob,
   options: AttachmentTransferOptions = {},
   document: OwningDocument,
@@ -145,7 +145,7 @@ function sealAndUpload(
 }
 
 export async function download(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   attachment: Attachment,
   options: AttachmentDownloadOptions = {},
 ): Promise<File> {
@@ -185,7 +185,7 @@ export async function download(
 }
 
 export async function stream(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   attachment: Attachment,
   options: AttachmentTransferOptions = {},
 ): Promise<ReadableStream<Uint8Array>> {
@@ -218,7 +218,7 @@ export async function stream(
 
 /** Implements `attachments.delete()`, or `document.detach()` if a `document` is given. */
 export async function remove(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   attachment: Attachment,
   options: AttachmentCallOptions = {},
   document?: OwningDocument,
@@ -237,7 +237,7 @@ export async function remove(
 
 /** Restores an attachment that was detached from this document, or copies one from elsewhere. */
 export async function attachReference(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   attachment: Attachment,
   options: AttachmentTransferOptions = {},
   document: OwningDocument,
@@ -390,7 +390,7 @@ const getJoinListeners = oncePer((host: FeatureHost) => {
  * whenever a client joins, we start again with short pauses.
  */
 export async function downloadWhenAvailable(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   attachment: Attachment,
   options: AttachmentDownloadOptions & { readonly signal: AbortSignal },
   onMissing: (error: WaypostError) => void,

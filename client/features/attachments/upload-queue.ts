@@ -9,13 +9,13 @@ import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor
 import { chunkCount } from '../../../protocol/features/attachments/limits.ts'
 import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
 import {
+  type BaseWaypost,
   DETACHED_FILE_MARK,
   type FeatureHost,
   getFeatureHost,
   oncePer,
   QUEUED_FILES_FOLDER,
   type Storage,
-  type Waypost,
 } from '../../host/index.ts'
 import type { Attachment } from './api.ts'
 import { evictChunks } from './chunk-cache.ts'
@@ -68,7 +68,7 @@ export class UploadQueue {
   readonly #host: FeatureHost
   readonly #folder: string
 
-  constructor(waypost: Waypost, documentId: string) {
+  constructor(waypost: BaseWaypost, documentId: string) {
     this.#host = getFeatureHost(waypost, 'attachments')
     this.#folder = queueFolder(documentId)
   }

@@ -6,11 +6,11 @@
 
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import {
+  type BaseWaypost,
   type Contact,
   enableFeature,
   loadCode,
   type PeerId,
-  type Waypost,
   whenReady,
 } from '../../host/index.ts'
 import { getLoader } from './loader.ts'
@@ -50,7 +50,7 @@ declare module '../../host/index.ts' {
  * @example
  * enableConnections(waypost)
  */
-export function enableConnections(waypost: Waypost): void {
+export function enableConnections(waypost: BaseWaypost): void {
   enableFeature(waypost, 'connections', getLoader) // The first call of `getLoader` installs it.
 }
 
@@ -64,7 +64,7 @@ export function enableConnections(waypost: Waypost): void {
  * await configure(waypost, { uploadKbps: 2_000, linksMax: 12 })
  */
 export async function configure(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   settings: Partial<ConnectionSettings>,
 ): Promise<void> {
   enableConnections(waypost)
@@ -84,7 +84,7 @@ export async function configure(
  * console.log(link.state, link.roundTripMs)
  * link.release()
  */
-export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<HeldLink> {
+export async function hold(waypost: BaseWaypost, peer: Contact | PeerId): Promise<HeldLink> {
   await whenReady(waypost, 'hold')
   const implementation = await getLoader(waypost).load()
   return implementation.hold(peer)
@@ -105,7 +105,7 @@ export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<He
  * overlay.setSize(20) // Our estimate of the number of peers, which determines the shape.
  */
 export async function joinOverlay(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   name: string,
   listener: OverlayListener,
 ): Promise<Overlay> {
@@ -121,7 +121,7 @@ export async function joinOverlay(
  * Lets a feature keep links open to peers of its own choice. The connection pool opens the links,
  * monitors them and limits their number.
  */
-export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
+export async function openHolder(waypost: BaseWaypost, listener: HolderListener): Promise<Holder> {
   const implementation = await getLoader(waypost).load()
   return implementation.pool.createHolder(listener)
 }
@@ -130,11 +130,11 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
  * Makes bulk streams yield to the application's reliable messages as well as to its unreliable
  * ones, until the signal is aborted. Features that stream continuously call this.
  */
-export function yieldToReliableMessages(waypost: Waypost, signal: AbortSignal): void {
+export function yieldToReliableMessages(waypost: BaseWaypost, signal: AbortSignal): void {
   getLoader(waypost).countReliableMessages(signal)
 }
 
 /** Makes bulk streams give way to audio and video whenever `isInCall` returns true. */
-export function yieldToCalls(waypost: Waypost, isInCall: () => boolean): void {
+export function yieldToCalls(waypost: BaseWaypost, isInCall: () => boolean): void {
   getLoader(waypost).isInCall = isInCall
 }

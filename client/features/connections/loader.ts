@@ -5,6 +5,7 @@
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import {
+  type BaseWaypost,
   extendCore,
   type FeatureHost,
   getFeatureHost,
@@ -13,13 +14,12 @@ import {
   nowMs,
   oncePer,
   type StreamShaper,
-  type Waypost,
 } from '../../host/index.ts'
 import { Probes } from './paths/probes.ts'
 
 /** Returns the client's loader. The first call creates it, which installs the feature. */
 export const getLoader = oncePer(
-  (waypost: Waypost) => new Loader(getFeatureHost(waypost, 'connections')),
+  (waypost: BaseWaypost) => new Loader(getFeatureHost(waypost, 'connections')),
 )
 
 /** A chat counts as going on for this long after each message, because people pause. */

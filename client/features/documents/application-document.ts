@@ -22,6 +22,7 @@ import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { problemError } from '../../../protocol/features/documents/problems.ts'
 import {
   asLoadError,
+  type BaseWaypost,
   delayClientUntil,
   delayClose,
   type EarlyStorage,
@@ -33,7 +34,6 @@ import {
   oncePer,
   openEarlyStorage,
   type Resource,
-  type Waypost,
 } from '../../host/index.ts'
 import type { PrivateDocumentEvents, Role } from './api.ts'
 import { LocalDocument } from './local-document.ts'
@@ -83,7 +83,7 @@ export const loadEngine = /* @__PURE__ */ preload(() => import('./open-replica.t
  * A client's documents, until they have closed without losing edits, or the application has been
  * told of that. The `close()` of a document's handle normally does so, and otherwise the client's.
  */
-export const getApplicationDocuments = oncePer((waypost: Waypost) => {
+export const getApplicationDocuments = oncePer((waypost: BaseWaypost) => {
   const documents = new Set<ApplicationDocument>()
 
   const closeAll = async () => {
@@ -102,10 +102,11 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
     }
   }
 
-  getClientEarly(waypost, 'openDocument').hasEditsInMemory = () =>
+  getClientEarly(waypost, 'openDocument').unsavedEditChecks.add(() =>
     [...documents].some(({ local, resource }) => {
       return !resource.closed.aborted && local.hasUnsentEdits && !local.vault.isStored
-    })
+    }),
+  )
 
   waypost.signal.addEventListener('abort', () => delayClose(waypost, closeAll()))
   return documents
@@ -115,7 +116,7 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
 const documentsByDoc = new WeakMap<Doc, ApplicationDocument>()
 
 export class ApplicationDocument implements VaultSource {
-  readonly waypost: Waypost
+  readonly waypost: BaseWaypost
   readonly target: DocumentTarget
   readonly resource: Resource<PrivateDocumentEvents>
   readonly local: LocalDocument
@@ -155,7 +156,7 @@ export class ApplicationDocument implements VaultSource {
   #reported: readonly unknown[]
 
   constructor(
-    waypost: Waypost,
+    waypost: BaseWaypost,
     target: DocumentTarget,
     settings: DocumentSettings,
     resource: Resource<PrivateDocumentEvents>,
@@ -532,7 +533,9 @@ export class ApplicationDocument implements VaultSource {
     } catch (error) {
       // We have no feature host to report to, because that is part of the code which may be
       // missing. A client that has closed ignores the report.
-      client.parts?.failures.reporter('documents: syncing in the background')(error)
+      if (client.isAttached) {
+        client.parts.failures.reporter('documents: syncing in the background')(error)
+      }
     }
   }
 

@@ -7,6 +7,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../../protocol/features/documents/limits.ts'
 import {
+  type BaseWaypost,
   type CallOptions,
   checkOptions,
   delayClose,
@@ -18,7 +19,6 @@ import {
   type OpenHandle,
   type Room,
   shareResource,
-  type Waypost,
   within,
 } from '../../host/index.ts'
 import type {
@@ -92,7 +92,7 @@ export function createRoomDocument<Presence extends object>(
 }
 
 export function createPrivateDocument(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   nameOrUrl: string,
   options: PrivateDocumentOptions,
 ): PrivateDocument {
@@ -183,7 +183,7 @@ function checkSettings(
  * `sharedTarget` is the one with which the document was first opened, and `target` is this call's.
  */
 function addHandle(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   sharedTarget: DocumentTarget,
   target: DocumentTarget,
   settings: DocumentSettings,

@@ -5,12 +5,12 @@
 
 import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
 import {
+  type BaseWaypost,
   type CallOptions,
   getClientEarly,
   loadCode,
   nowMs,
   type Room,
-  type Waypost,
   whenReady,
   withDownloadTimeout,
   within,
@@ -84,12 +84,12 @@ export function openDocument<Presence extends object = DeclaredPresence>(
  * notes.doc.getText('body').insert(0, 'Works offline.')
  */
 export function openPrivateDocument<Presence extends object = DeclaredPresence>(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   nameOrUrl: string,
   options?: PrivateDocumentOptions<Presence>,
 ): PrivateDocument<Presence>
 export function openPrivateDocument(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   nameOrUrl: string,
   options: PrivateDocumentOptions = {},
 ): PrivateDocument {
@@ -108,7 +108,7 @@ export function openPrivateDocument(
  * for (const { name, url } of await listDocuments(waypost)) console.log(name ?? url)
  */
 export async function listDocuments(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
   const [list, remaining] = await prepareListCall('listDocuments', waypost, options)
@@ -128,7 +128,7 @@ export async function listDocuments(
  *   console.log(documents.map(({ name }) => name)),
  * )
  */
-export function watchDocuments(waypost: Waypost, listener: ListListener): () => void {
+export function watchDocuments(waypost: BaseWaypost, listener: ListListener): () => void {
   if (typeof listener !== 'function') {
     throw new TypeError('watchDocuments: the listener must be a function')
   }
@@ -156,7 +156,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
  *   if (sharedBy === 'spammer') await dismissDocument(waypost, url)
  */
 export async function dismissDocument(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
@@ -175,7 +175,7 @@ export async function dismissDocument(
  *   await undeleteDocument(waypost, url)
  */
 export async function undeleteDocument(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
@@ -189,7 +189,7 @@ export async function undeleteDocument(
  */
 async function prepareListCall<Options extends CallOptions>(
   what: string,
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: Options,
 ) {
   const { timeoutMs, signal } = options ?? {}

@@ -10,6 +10,7 @@ import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { ListedStream } from '../../../protocol/features/media/signals.ts'
 import {
+  type BaseWaypost,
   type Endpoint,
   type FeatureHost,
   getRooms,
@@ -17,14 +18,13 @@ import {
   type OpenHandle,
   oncePer,
   type RoomAccess,
-  type Waypost,
 } from '../../host/index.ts'
 import type { CallEvents } from './api.ts'
 import type { Blockage } from './blockage.ts'
 
 /** A client's open handles from `openCall()`, each with the name of its room. */
 export const getCallHandles = oncePer(
-  (_: Waypost) => new Map<OpenHandle<CallEvents<Fields>>, string>(),
+  (_: BaseWaypost) => new Map<OpenHandle<CallEvents<Fields>>, string>(),
 )
 
 /** What the endpoint has said about one of its streams. */

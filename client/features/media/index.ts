@@ -5,6 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import {
+  type BaseWaypost,
   checkOptions,
   distinctRecipients,
   enableFeature,
@@ -17,7 +18,6 @@ import {
   oncePer,
   type Room,
   SharedResource,
-  type Waypost,
 } from '../../host/index.ts'
 import { enableConnections, yieldToCalls } from '../connections/index.ts'
 import type { CallEvents, RoomCall, ShareOptions } from './api.ts'
@@ -40,7 +40,7 @@ const METADATA_BYTES_MAX = 3_000
 
 const hasWebRtc = () => typeof RTCPeerConnection === 'function'
 
-const getCalls = oncePer((waypost: Waypost) => new Calls(getFeatureHost(waypost, 'media')))
+const getCalls = oncePer((waypost: BaseWaypost) => new Calls(getFeatureHost(waypost, 'media')))
 
 /**
  * Opens a room's audio and video, and returns its handle at once. It closes with the room. Files
@@ -122,7 +122,7 @@ function share(
   })
 }
 
-function answerCalls(waypost: Waypost): void {
+function answerCalls(waypost: BaseWaypost): void {
   const host = getFeatureHost(waypost, 'media')
   const calls = getCalls(waypost)
   const rooms = getRooms(host)

@@ -31,13 +31,13 @@ import {
 import type { ReportedOutsideLink } from '../../../protocol/features/monitoring/telemetry.ts'
 import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import {
+  type BaseWaypost,
   createReportSource,
   loadCode,
   nowMs,
   type ReportSource,
   type RoomLink,
   type RoomLinks,
-  type Waypost,
 } from '../../host/index.ts'
 import type { MessageCounts, ReportSettings, TelemetryCollector } from './telemetry.ts'
 
@@ -56,7 +56,7 @@ const RETRY_MS = 60_000
 /** The name of the code in a room's Durable Object that receives the reports. */
 const EDGE_HANDLER = 'network'
 
-export function startReports(waypost: Waypost): void {
+export function startReports(waypost: BaseWaypost): void {
   const source = createReportSource(waypost, EDGE_HANDLER)
   const reports = new Reports(source)
 
@@ -197,7 +197,7 @@ class Reports {
     this.#schedules = new Map(this.#source.rooms.map(({ name }) => [name, this.#getSchedule(name)]))
 
     // The links of topics are reported by telemetry.ts too.
-    const usesTopics = this.#source.extensions?.topicLinks !== undefined
+    const usesTopics = this.#source.extensions?.topicNeighbours !== undefined
     if (this.#everyMs > 0 && (this.#hasSeenTrouble || settings.traceSample || usesTopics)) {
       this.#loadTelemetry()
     }

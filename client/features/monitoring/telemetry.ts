@@ -78,9 +78,9 @@ export class TelemetryCollector {
    * of private routes, must stay unknown to the edge, and are never listed.
    */
   #outsideLinks(): ReportedOutsideLink[] {
-    const { self, rooms, extensions } = this.#source
+    const { self, rooms, topicLinks } = this.#source
     const inRooms = new Set(rooms.flatMap(({ links }) => links.map(({ peer }) => peer)))
-    const byPeer = new Map(extensions?.topicLinks?.().map((link) => [link.peer, link]))
+    const byPeer = new Map(topicLinks.map((link) => [link.peer, link]))
 
     // If there are too many links, we choose by a rank that both ends compute alike, so that they
     // tend to report the same ones.

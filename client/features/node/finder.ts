@@ -19,6 +19,7 @@ import {
 } from '../../../protocol/features/node/dialler.ts'
 import { REDIAL_MS, SOURCE_PERIOD_MS, VERIFY_MS } from '../../../protocol/features/node/limits.ts'
 import {
+  type BaseWaypost,
   checkOptions,
   type Endpoint,
   type FeatureHost,
@@ -29,7 +30,6 @@ import {
   meet,
   nowMs,
   oncePer,
-  type Waypost,
 } from '../../host/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
@@ -81,7 +81,12 @@ export class Finder {
   readonly #candidates = new Map<string, Candidate>()
   readonly #verified = new Map<string, NodePeer & Endpoint>()
 
-  constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
+  constructor(
+    waypost: BaseWaypost,
+    connector: NodeConnector,
+    name: string,
+    options: FindPeersOptions,
+  ) {
     const { host } = connector
     checkFindPeers(name, options, connector)
     host.signal.throwIfAborted()
@@ -153,7 +158,7 @@ export class Finder {
 
   // ---- sources ----------------------------------------------------------------------------------
 
-  #chooseSources(waypost: Waypost, connector: NodeConnector): PeerSource[] {
+  #chooseSources(waypost: BaseWaypost, connector: NodeConnector): PeerSource[] {
     const { list, dns, dht, sources: custom = [] } = this.#options
     const sources: PeerSource[] = []
 

@@ -15,6 +15,7 @@ import {
 } from '../../host/index.ts'
 import { openMail } from '../../mail/index.ts'
 import { CLIENT_OPTIONS, createAndStart, LOGIN_OPTIONS } from '../../startup/create-client.ts'
+import { addRooms } from '../../startup/with-rooms.ts'
 import { enableConnections } from '../connections/index.ts'
 import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './api.ts'
 import { NodeConnector } from './connector.ts'
@@ -57,7 +58,7 @@ const connectors = new WeakMap<Waypost, NodeConnector>()
  */
 export function createClient(options: NodeOptions): Waypost {
   checkNodeOptions(options)
-  const waypost = createAndStart(toClientOptions(options))
+  const waypost = addRooms(createAndStart(toClientOptions(options)))
 
   enableConnections(waypost)
   openMail(waypost)

@@ -3,7 +3,7 @@
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../../protocol/features/node/addresses.ts'
 import { requireDht } from '../../dht/index.ts'
-import { leaseClockMs, type Waypost } from '../../host/index.ts'
+import { type BaseWaypost, leaseClockMs } from '../../host/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { mayDial } from './local-addresses.ts'
@@ -44,7 +44,7 @@ export function dnsSource(domain: string): PeerSource {
  * Finds peers through the DHT. `tag` is derived from the group name that was passed to `findPeers`.
  * Each peer registers under that tag, and publishes its addresses in a signed record.
  */
-export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
+export function dhtSource(waypost: BaseWaypost, connector: NodeConnector, tag: string): PeerSource {
   const dht = requireDht(waypost)
   const name = `waypost/node/${tag}`
   let published = { text: '', renewAtMs: 0 }

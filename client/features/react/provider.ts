@@ -16,6 +16,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { Client, delayClientUntil, isOnDevice, oncePer, openTabChannel } from '../../host/index.ts'
 import { type ClientOptions, createClient, type Status, type Waypost } from '../../index.ts'
+import { addRooms } from '../../startup/with-rooms.ts'
 import { type CachedHandle, type HandleRequest, isInUse, retryClosed } from './cached-handle.ts'
 import { useCachedHandle } from './use-handle.ts'
 import { neverChanges, useSelected, watchState } from './values.ts'
@@ -140,7 +141,7 @@ function openClient(getLatest: GetLatest, previous: Waypost | undefined): Waypos
 /** Returns a client that stays `loading` until it is closed, even if its `ready` is awaited. */
 function createIdleClient(edge: Options['edge']): Waypost {
   const neverStart = ({ api }: Client) => orAborted(new Promise<never>(() => {}), api.signal)
-  return new Client({ edge }, neverStart).api
+  return addRooms(new Client({ edge }, neverStart).api)
 }
 
 /** True if the user's identity has been replaced, or another user has logged in. */

@@ -7,13 +7,13 @@ import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../../protocol/c
 import { PUBLIC, topicCipher } from '../../../protocol/features/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../../protocol/features/topics/gossip/limits.ts'
 import {
+  type BaseWaypost,
   checkOptions,
   getFeatureHost,
   isServer,
   type Resource,
   requireSubtle,
   shareResource,
-  type Waypost,
 } from '../../host/index.ts'
 import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
@@ -37,7 +37,7 @@ type Events = TopicEvents<unknown>
  * news.on('missed', () => console.log('Some news may be missing.'))
  */
 export function openTopic<Message = unknown>(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   name: string,
   options: TopicOptions<Message> = {},
 ): Topic<Message> {
@@ -79,7 +79,7 @@ export function openTopic<Message = unknown>(
 }
 
 async function subscribe(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   name: string,
   options: TopicOptions<unknown>,
   resource: Resource<Events>,

@@ -19,11 +19,11 @@ import {
   needsOtherGroups,
   REGROUP_MS,
 } from '../../../protocol/features/topics/limits.ts'
-import { type Endpoint, type FeatureHost, loadCode, type Waypost } from '../../host/index.ts'
+import { type BaseWaypost, type Endpoint, type FeatureHost, loadCode } from '../../host/index.ts'
 import type { Overlay } from '../connections/index.ts'
 
 export interface NeighbourPorts {
-  readonly waypost: Waypost
+  readonly waypost: BaseWaypost
   /** The overlay's name, which is unique among this client's topics. */
   readonly name: string
   readonly closed: AbortSignal

@@ -2,7 +2,7 @@
 // neighbours, and a tracing span for each sampled message.
 
 import { readTraceId, type TopicMessage } from '../../../protocol/features/topics/message.ts'
-import { type Endpoint, extendCore, type FeatureHost, getLinks, oncePer } from '../../host/index.ts'
+import { type Endpoint, extendCore, type FeatureHost, oncePer } from '../../host/index.ts'
 
 /** Returns the current neighbours in one topic. */
 type GetNeighbours = () => readonly Endpoint[]
@@ -10,22 +10,9 @@ type GetNeighbours = () => readonly Endpoint[]
 /** The open topics of a client, whose links are listed whenever it makes a report. */
 const getOpenTopics = oncePer((host: FeatureHost) => {
   const topics = new Set<GetNeighbours>()
-
-  const topicLinks = () => {
-    const links = getLinks(host)
-
-    return [...topics]
-      .flatMap((getNeighbours) => getNeighbours())
-      .map((neighbour) => links.find(neighbour))
-      .filter((link) => link !== undefined)
-      .filter(({ isReachable }) => isReachable)
-      .map(({ endpoint, isDirectOpen, roundTripMs }) => ({
-        peer: endpoint.id,
-        direct: isDirectOpen,
-        roundTripMs,
-      }))
-  }
-  extendCore(host, { topicLinks })
+  extendCore(host, {
+    topicNeighbours: () => [...topics].flatMap((getNeighbours) => getNeighbours()),
+  })
 
   return topics
 })

@@ -7,6 +7,7 @@ import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { newestRecord } from '../../../protocol/features/users/pins.ts'
 import { safetyNumber } from '../../../protocol/features/users/safety-number.ts'
 import {
+  type BaseWaypost,
   type ClientOptions,
   getAccount,
   getClientEarly,
@@ -14,7 +15,6 @@ import {
   getOpenHandle,
   type PeerId,
   signOutWithoutClient,
-  type Waypost,
   whenReady,
 } from '../../host/index.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'
@@ -87,7 +87,7 @@ interface ListedDevice extends Pick<Device, 'id' | 'name'> {
  * @example
  * const { safetyNumber } = await findUser(waypost, 'bob')
  */
-export async function findUser(waypost: Waypost, userId: string): Promise<User> {
+export async function findUser(waypost: BaseWaypost, userId: string): Promise<User> {
   const { self } = await waitForHost(waypost, 'findUser')
   const pin = await getUsers(waypost).requirePin(userId)
   const { id } = newestRecord(pin)
@@ -112,7 +112,11 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
  * const { safetyNumber } = await findUser(waypost, 'bob')
  * if (confirm(`Does Bob see ${safetyNumber}?`)) await verifyUser(waypost, 'bob', safetyNumber)
  */
-export function verifyUser(waypost: Waypost, userId: string, safetyNumber: string): Promise<void> {
+export function verifyUser(
+  waypost: BaseWaypost,
+  userId: string,
+  safetyNumber: string,
+): Promise<void> {
   return approve(waypost, userId, safetyNumber, { isVerified: true })
 }
 
@@ -125,7 +129,11 @@ export function verifyUser(waypost: Waypost, userId: string, safetyNumber: strin
  * const { safetyNumber } = await findUser(waypost, 'bob')
  * if (confirm('Bob has a new key. Send anyway?')) await acceptKey(waypost, 'bob', safetyNumber)
  */
-export function acceptKey(waypost: Waypost, userId: string, safetyNumber: string): Promise<void> {
+export function acceptKey(
+  waypost: BaseWaypost,
+  userId: string,
+  safetyNumber: string,
+): Promise<void> {
   return approve(waypost, userId, safetyNumber, { isVerified: false })
 }
 
@@ -134,7 +142,7 @@ export function acceptKey(waypost: Waypost, userId: string, safetyNumber: string
  * the user, or a newer one that the directory has reported.
  */
 async function approve(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   userId: string,
   comparedNumber: string,
   trust: { readonly isVerified: boolean },
@@ -173,7 +181,7 @@ async function approve(
  * for (const { name, seenAt } of await listDevices(waypost))
  *   console.log(`${name}, last seen ${seenAt}`)
  */
-export async function listDevices(waypost: Waypost): Promise<Device[]> {
+export async function listDevices(waypost: BaseWaypost): Promise<Device[]> {
   const { edge } = await requirePersistentHost(waypost, 'listDevices')
   const { devices } = await requestDirectory<{ devices: ListedDevice[] }>(edge, 'v1/devices')
   const currentId = await getUsers(waypost).deviceId()
@@ -199,7 +207,7 @@ export async function listDevices(waypost: Waypost): Promise<Device[]> {
  * onDeviceReplaced(waypost, ({ device, by }) => console.log(`${by.name} replaced ${device.name}`))
  */
 export function onDeviceReplaced(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   listener: (replacement: DeviceReplacement) => void,
 ): () => void {
   const { options } = getClientEarly(waypost, 'onDeviceReplaced')
@@ -237,7 +245,7 @@ export function onDeviceReplaced(
  * for (const { id, isCurrent } of await listDevices(waypost))
  *   if (!isCurrent) await removeDevice(waypost, id)
  */
-export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
+export async function removeDevice(waypost: BaseWaypost, deviceId: string): Promise<void> {
   const { login } = getAccount(await requirePersistentHost(waypost, 'removeDevice'))
   parsePeerId(deviceId) // Throws if the id is malformed.
   await login?.assertRevocable('removing a device')
@@ -270,7 +278,7 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
  * await signOutEverywhere(waypost)
  */
 export async function signOutEverywhere(
-  waypost: Waypost | { readonly auth: NonNullable<ClientOptions['auth']> },
+  waypost: BaseWaypost | { readonly auth: NonNullable<ClientOptions['auth']> },
 ): Promise<void> {
   if ('auth' in waypost) {
     return signOutWithoutClient(waypost.auth)
@@ -295,7 +303,7 @@ export async function signOutEverywhere(
  * @example
  * const voucher = await vouchFor(waypost, peerId)
  */
-export async function vouchFor(waypost: Waypost, peer: string): Promise<string> {
+export async function vouchFor(waypost: BaseWaypost, peer: string): Promise<string> {
   parsePeerId(peer) // Throws if the id is malformed.
   const { edge } = await requirePersistentHost(waypost, 'vouchFor')
 
@@ -312,16 +320,16 @@ export async function vouchFor(waypost: Waypost, peer: string): Promise<string> 
  * @example
  * await redeemVoucher(waypost, voucher)
  */
-export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<void> {
+export async function redeemVoucher(waypost: BaseWaypost, voucher: string): Promise<void> {
   await getAccount(await waitForHost(waypost, 'redeemVoucher')).redeemVoucher(voucher)
 }
 
-async function waitForHost(waypost: Waypost, caller: string) {
+async function waitForHost(waypost: BaseWaypost, caller: string) {
   await whenReady(waypost, caller)
   return getFeatureHost(waypost, 'users')
 }
 
-async function requirePersistentHost(waypost: Waypost, caller: string) {
+async function requirePersistentHost(waypost: BaseWaypost, caller: string) {
   const host = await waitForHost(waypost, caller)
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)

@@ -1,11 +1,11 @@
 // The users feature as other features see it. api.ts has the functions for applications.
 
 import {
+  type BaseWaypost,
   type FeatureHost,
   getFeatureHost,
   type OpenIdentity,
   oncePer,
-  type Waypost,
 } from '../../host/index.ts'
 import { Users } from './users.ts'
 
@@ -28,7 +28,7 @@ const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
  * Returns the client's `Users`, which looks users up in the directory. It always exists, but finds
  * nobody on an edge without access control.
  */
-export function getUsers(waypost: Waypost): Users {
+export function getUsers(waypost: BaseWaypost): Users {
   return usersOfHost(getFeatureHost(waypost, 'users'))
 }
 
@@ -42,7 +42,10 @@ export function getUsers(waypost: Waypost): Users {
  * before the edge's directory of users has heard of the new one.
  * @hidden
  */
-export type DocumentMover = (oldClient: Waypost, newIdentity: OpenIdentity) => Promise<PreparedMove>
+export type DocumentMover = (
+  oldClient: BaseWaypost,
+  newIdentity: OpenIdentity,
+) => Promise<PreparedMove>
 
 /** @hidden */
 export interface PreparedMove {
@@ -51,5 +54,5 @@ export interface PreparedMove {
   /** The URLs of the documents that have moved, but whose keys an admin has yet to change. */
   readonly unrotated: string[]
   /** Does the steps that need a client of the new identity, once the directory has accepted it. */
-  finish(newClient: Waypost): Promise<void>
+  finish(newClient: BaseWaypost): Promise<void>
 }

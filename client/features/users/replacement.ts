@@ -10,6 +10,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import {
+  type BaseWaypost,
   checkOptions,
   type EdgeAccess,
   type FeatureHost,
@@ -19,7 +20,6 @@ import {
   type IdentitySecret,
   type OpenIdentity,
   type PeerId,
-  type Waypost,
   whenReady,
 } from '../../host/index.ts'
 import { type DocumentMover, getUsers, requestDirectory } from './index.ts'
@@ -51,7 +51,7 @@ export interface ReplaceResult {
 
 /** Implements `replaceIdentity()`, which passes the code that moves the documents. */
 export async function runReplacement(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: ReplaceOptions,
   loadMover: () => Promise<DocumentMover | undefined>,
 ): Promise<ReplaceResult> {

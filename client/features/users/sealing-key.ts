@@ -19,12 +19,12 @@ import {
   SEALING_KEY_CONTEXT,
 } from '../../../protocol/features/users/published-keys.ts'
 import {
+  type BaseWaypost,
   type EdgeAccess,
   type FeatureHost,
   getFeatureHost,
   getReplacement,
   type Identity,
-  type Waypost,
 } from '../../host/index.ts'
 import { requestDirectory } from './requests.ts'
 
@@ -40,7 +40,7 @@ export const SEALING_SEED_LABEL = 'sealing'
  * Derives the seed for this client's identity. While a user replaces their identity, `other` can
  * name a former or future one instead.
  */
-export function deriveSealingSeed(waypost: Waypost, other?: Identity): Promise<Uint8Array> {
+export function deriveSealingSeed(waypost: BaseWaypost, other?: Identity): Promise<Uint8Array> {
   // Each feature derives different secrets, so every caller must go through the same one.
   const host = getFeatureHost(waypost, 'users')
   const identity = other === undefined ? host.self : getReplacement(host).selfAs(other)

@@ -11,7 +11,7 @@ export function isRegion(text: string): text is Region {
 }
 
 export interface RegionEnv {
-  readonly REGION?: string | undefined
+  readonly REGION?: string
 }
 
 /**

@@ -11,6 +11,7 @@ import { WaypostError } from '../../../client/index.ts'
 import { getClient } from '../../../client/runtime/client.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import {
   CLOSED,
@@ -229,7 +230,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
     )
 
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
-  getClient(spectator).findConnection(stage.name)?.machine.roster.access.clear()
+  peeringOf(spectator).findConnection(stage.name)?.machine.roster.access.clear()
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   seats.channel('chat').on('message', (text) => `got ${text}`)
   expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')
@@ -278,7 +279,7 @@ it('a peer that has left the room cannot exchange messages with the application 
   expect(await codeOf(ada.channel('chat').send('secret', { to: eve.id }))).toBe('peer-unreachable')
 
   // An honest client would not send either, so Eve modifies hers.
-  const linkToAda = getClient(eve).links.findByPeer(getFeatureHost(ada, 'test').self.id)
+  const linkToAda = peeringOf(eve).links.findByPeer(getFeatureHost(ada, 'test').self.id)
   Object.defineProperty(linkToAda, 'access', { value: undefined })
   expect(await codeOf(eve.channel('chat').send('outside', { to: ada.id }))).toBe('not-allowed')
   expect(received).toEqual(['inside'])

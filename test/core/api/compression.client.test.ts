@@ -4,11 +4,11 @@ import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { getAppRoom } from '../../../client/rooms/open-room.ts'
-import { getClient } from '../../../client/runtime/client.ts'
+import { getAppRoom } from '../../../client/rooms/room-handles.ts'
 import { Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { codeOf, openRoom } from '../../support/clients/clients.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
@@ -34,7 +34,7 @@ async function pair() {
 it('compresses only the channels that ask for it, and the receiver needs no option', async () => {
   const { waypost, to, ada, log, received } = await pair()
   const bytesOf = async (send: () => Promise<unknown>) => {
-    const { counts } = getClient(waypost).links
+    const { counts } = peeringOf(waypost).links
     const before = counts.sentBytes
     await send()
 

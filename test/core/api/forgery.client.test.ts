@@ -10,6 +10,7 @@ import { getClient } from '../../../client/runtime/client.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients/clients.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
@@ -27,7 +28,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
     throw new Error('the room is too small')
   }
 
-  const connection = getClient(bob).findConnection(name)!
+  const connection = peeringOf(bob).findConnection(name)!
   const { listener, machine } = connection
   const adaAtBob = machine.roster.get(ada.connectionId)!
   const forgeries = () => getClient(bob).drops.of('signature')
@@ -116,7 +117,7 @@ it("offers no file to a peer that is given the recipient's connection id while t
     .channel('files')
     .on('file', async (file) => void stolen.push(await (await file.accept()).text()))
   const client = getClient(ada)
-  const { links } = client
+  const { links } = peeringOf(ada)
   const openStream = client.openStream.bind(client)
 
   // The network can delay that download until the link to Bob has ended, and the edge can then
@@ -125,7 +126,7 @@ it("offers no file to a peer that is given the recipient's connection id while t
     const opening = openStream(endpoint)
     links.end(links.findByEndpoint(endpoint)!)
 
-    const connection = client.findConnection(name)!
+    const connection = peeringOf(ada).findConnection(name)!
     const { members } = connection
     const member = members.find(({ id }) => id === eve.id)!
     connection.listener({ kind: 'arrived', member: { ...member, connectionId: bob.connectionId } })

@@ -8,6 +8,7 @@ import { getClient } from '../../../client/runtime/client.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { codeOf, openRoom } from '../../support/clients/clients.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
@@ -91,10 +92,10 @@ describe('the signal of a request’s listener', () => {
     )
     const signals = await Promise.all(clients.map((side) => signalOn(side.channel('quiz'))))
     await clients[0]!.close()
-    const { links } = getClient(clients[1])
+    const { links } = peeringOf(clients[1])
 
     // Skips the grace period.
-    links.end(links.findRecipient(clients[0].id, 'send')!)
+    links.end(getClient(clients[1]).findRecipient(clients[0].id, 'send')!)
 
     expect(await Promise.all(asking)).toEqual(['closed', 'peer-unreachable'])
     expect(signals.map(({ reason }) => reason?.code)).toEqual(['closed', 'peer-unreachable'])
@@ -104,7 +105,7 @@ describe('the signal of a request’s listener', () => {
     'keeps a cancelled request from being delivered, unless another peer cancelled it (%s)',
     async (how) => {
       const { ada, bob, name, clients } = await pair()
-      const { channels } = getClient(clients[1]).findRoom(name)!
+      const { channels } = peeringOf(clients[1]).findRoom(name)!
       const receive = vi.spyOn(channels, 'receive').mockImplementation(() => {})
       const [abort, to] = [new AbortController(), ada.peers[0]!]
       void codeOf(ada.channel('quiz').request('old', { to, signal: abort.signal }))

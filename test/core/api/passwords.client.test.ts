@@ -12,6 +12,7 @@ import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/
 import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
 import { NodeMember, newJoin } from '../../support/clients/node-member.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 cheapenPasswords()
@@ -61,9 +62,9 @@ async function tagOf(room: string): Promise<string> {
 /** Joins the protected room without its password, as a peer of the edge's operator could. */
 async function intrude(waypost: ReadyWaypost, name: string): Promise<ReadyRoom> {
   const tag = await tagOf(name)
-  const client = getClient(waypost)
-  const createConnection = client.createConnection.bind(client)
-  client.createConnection = (_, options) => {
+  const peering = peeringOf(waypost)
+  const createConnection = peering.createConnection.bind(peering)
+  peering.createConnection = (_, options) => {
     const room = createConnection(name, options)
     room.setPasswordTag(tag, () => (_data, handle) => handle())
     return room
@@ -119,7 +120,7 @@ describe('room passwords', () => {
     const bob = await openClient(edge.url)
     const mistyped = await bob.room(name, { password: 'wrong' }).ready
     expect(() => bob.room(name, { password })).toThrow(/already .* another password/)
-    expect(getClient(ada.waypost).links.all.size).toBe(0)
+    expect(peeringOf(ada.waypost).links.all.size).toBe(0)
 
     void mistyped.close()
     const room = await bob.room(name, { password, presence: { name: 'Bob' } }).ready
@@ -134,7 +135,7 @@ describe('room passwords', () => {
     const name = newRoom()
     const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(members[0]!.room, ['Bob'])
-    const [bob] = getClient(members[0]!.waypost).findConnection(name)!.members
+    const [bob] = peeringOf(members[0]!.waypost).findConnection(name)!.members
     const eve = await attack(name, bob!.credentials)
 
     const cy = await enter(name, 'Cy')
@@ -142,7 +143,7 @@ describe('room passwords', () => {
 
     for (const { waypost } of [...members, cy]) {
       await drops(waypost, 'not-a-member').toBe(1)
-      await expect.poll(() => getClient(waypost).links.all.size).toBe(2)
+      await expect.poll(() => peeringOf(waypost).links.all.size).toBe(2)
     }
 
     expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
@@ -200,7 +201,7 @@ describe('room passwords', () => {
     const inbox = inboxOf(bob.room)
 
     const { session, connectionId } = getClient(bob.waypost).parts.identity
-    const connection = getClient(ada).findConnection(lobby)!
+    const connection = peeringOf(ada).findConnection(lobby)!
     const { members } = connection
     connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
 
@@ -275,11 +276,11 @@ it('a meeting leaves its room only when neither the application nor another meet
   first.leave()
   first.leave()
   expect(
-    [...getClient(ada).connections].filter(({ isCurrent }) => isCurrent).map(({ name }) => name),
+    [...peeringOf(ada).connections].filter(({ isCurrent }) => isCurrent).map(({ name }) => name),
   ).toEqual([shared, hidden])
 
   second.leave()
-  expect([...getClient(ada).connections].map(({ name }) => name)).toEqual([shared])
+  expect([...peeringOf(ada).connections].map(({ name }) => name)).toEqual([shared])
 })
 
 it('a message that arrives just before its sender appears in a room is delivered, unless it is large', async () => {

@@ -77,7 +77,7 @@ async function victim(referrers: readonly string[]) {
       sent.push({ to, token: frame.token })
     }
   }
-  const edge = createEdgeAccess({ edges, links: { hasSeenRights: false }, clock: deviceClock() })
+  const edge = createEdgeAccess({ parts: { edges } }, deviceClock())
   const host = await stubHost({
     self: { ...identity, network: 'net' },
     suite,

@@ -3,8 +3,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { getClient } from '../../../client/runtime/client.ts'
 import { newRoom } from '../../support/clients/clients.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode } from './peers.ts'
 
@@ -58,7 +58,7 @@ it('sends a critical message over both paths and delivers it once, and delivers 
   await areDirect('tcp', ada, bob)
 
   const fire = 'fire'.repeat(10_000)
-  const { counts } = getClient(bob).links
+  const { counts } = peeringOf(bob).links
   const before = counts.receivedBytes
   await from.send(fire, { priority: 'critical', to: bob.id })
   await expect.poll(() => counts.receivedBytes - before).toBeGreaterThan(2 * fire.length)

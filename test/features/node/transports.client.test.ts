@@ -9,11 +9,11 @@ import { configure } from '../../../client/features/connections/index.ts'
 import { getFeatureHost, getLinks, nowMs } from '../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { nodeStatus } from '../../../client/node.ts'
-import { getClient } from '../../../client/runtime/client.ts'
 import { frameHeader } from '../../../protocol/features/node/frames.ts'
 import { SILENT_SOCKETS_MAX } from '../../../protocol/features/node/limits.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
 import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { comingFrom, LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode, transportsOf, viaBetween } from './peers.ts'
 
@@ -80,7 +80,7 @@ it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval a
   const links = getLinks(getFeatureHost(ada, 'test'))
   links.holdWhile(() => true)
 
-  const { counts } = getClient(ada).links
+  const { counts } = peeringOf(ada).links
   let last = { bytes: 0, atMs: 0 }
   const silentMs = () => {
     if (counts.sentBytes !== last.bytes) {

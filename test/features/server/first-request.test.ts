@@ -13,7 +13,7 @@ async function readLate(handler: () => Promise<Response>) {
   const timeouts = new AbortController()
   vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeouts.signal)
 
-  const request = sendFirstRequest(handler, OPTIONS, 'default/ada', new Map())
+  const request = sendFirstRequest(handler, OPTIONS, 'default/ada', () => [])
   await new Promise((resolve) => setImmediate(resolve))
   timeouts.abort(new DOMException('timed out', 'TimeoutError'))
 
@@ -56,7 +56,7 @@ test('names the cause if the body of a grant breaks off', async () => {
     async () => new Response(body),
     OPTIONS,
     'default/ada',
-    new Map(),
+    () => [],
   )
 
   await expect(awaitAnswer(request)).rejects.toThrow('connection reset')

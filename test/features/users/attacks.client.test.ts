@@ -16,6 +16,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { peeringOf } from '../../support/clients/peering.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import {
@@ -224,7 +225,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
     },
   })
 
-  const connection = [...getClient(ada).connections].find((each) => each.name === group)!
+  const connection = [...peeringOf(ada).connections].find((each) => each.name === group)!
   const { roster } = connection.machine
   const setAccess = roster.setAccess.bind(roster)
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
@@ -254,7 +255,7 @@ it("does not take a peer for a user when the edge lists the user's key under tha
 
   // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's
   // connection id.
-  const { machine, listener } = getClient(ada).findConnection(name)!
+  const { machine, listener } = peeringOf(ada).findConnection(name)!
   const [{ session }, { bytes: peer }] = [
     getClient(eve).parts.identity,
     getClient(bob).parts.identity,

@@ -54,8 +54,8 @@ class Owner {
     })
 
     const record = (what: string) => void this.events.push(what)
-    const context = { edges: this.edges, links: { hasSeenRights: false }, clock: deviceClock() }
-    this.socket = createEdgeAccess(context, this.edges.configured[0]).createSocket({
+    const client = { parts: { edges: this.edges } }
+    this.socket = createEdgeAccess(client, deviceClock(), this.edges.configured[0]).createSocket({
       path: `v1/mailboxes/${id}`,
       subprotocols: (pass) => mailSubprotocols(this.client.beginConnection(), pass),
       onMessage: (bytes) => this.client.receive(bytes),

@@ -60,9 +60,7 @@ beforeEach(async () => {
 
   isStalled = false
   transmitted = ''
-  const link = team.sdk
-    .getClient(ada.waypost)
-    .links.findRecipient(eve.waypost.id, 'send') as PeerLink
+  const link = team.sdk.getClient(ada.waypost).findRecipient(eve.waypost.id, 'send') as PeerLink
   const { keys } = fieldOf(link, '#secure') as SecureCarriers
   const seal = keys.seal.bind(keys)
   keys.seal = (packet) => {
@@ -216,7 +214,7 @@ it('ends the streams of a member that leaves early, so that it cannot be revoked
   const errors = await startCalls(() => [inVault.writer.closed, outside.writer.closed])
 
   // Eve's modified client keeps its streams open.
-  const { streams } = team.sdk.getClient(eve.waypost)
+  const { streams } = team.sdk.getClient(eve.waypost).peering!
   Object.assign(streams ?? {}, { closeRoom() {}, onDeparted() {} })
   await eve.run(() => evesVault.close())
   await team.advance(DEPARTED_GRACE_MS + SECOND)
@@ -270,7 +268,7 @@ it("withdraws nothing if a member gets a removed device revoked under Eve's sess
 
   // On its next join, Mallory's modified client tells the edge that it awaits this endpoint.
   const { session } = team.sdk.getClient(eve.waypost).parts.identity
-  const room = team.sdk.getClient(phone.waypost).findRoom('vault')
+  const room = team.sdk.getClient(phone.waypost).peering?.findRoom('vault')
   const forged = { peer: removedPeer, session, credentials: new Uint8Array() }
   Object.assign(room?.connection.machine.roster ?? {}, { missing: () => [forged] })
   phone.device.goOffline()

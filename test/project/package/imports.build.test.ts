@@ -66,7 +66,7 @@ async function loadedBy(entryPoint: string): Promise<string[]> {
 it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
   const loaded = await loadedBy('client/features/server/index.js')
 
-  expect(loaded).toContain('chunks/base.js')
+  expect(loaded).toContain('chunks/loader.js')
   expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
 })
 

@@ -304,11 +304,12 @@ const isClientBase = (path = '') => areaOf(path) === 'client' && locate(path).ti
 const CORE_ENTRY = 'client/host/index.ts'
 
 /**
- * The further files that two features import. Both create clients, and a server must be able to
+ * The further files that three features import. They create clients, and a server must be able to
  * issue tokens and derive identities without loading one.
  */
 const BESIDE_ENTRY: Readonly<Record<string, readonly string[]>> = {
-  node: ['client/startup/create-client.ts'],
+  node: ['client/startup/create-client.ts', 'client/startup/with-rooms.ts'],
+  react: ['client/startup/with-rooms.ts'],
   server: [
     'client/startup/hosted.ts',
     'client/core/login/create-token.ts',

@@ -579,7 +579,11 @@ export class Schedule implements Stage {
 
     const peers = memberships.flatMap(({ isOpen, room }) => (isOpen && room ? room.peers : []))
     const peerCount = new Set(peers.map(({ connectionId }) => connectionId)).size
-    const { links } = this.#product.getClient(waypost) as ProductClient
+    const links = (this.#product.getClient(waypost) as ProductClient).peering?.links
+    if (links === undefined) {
+      return held
+    }
+
     const all = [...links.all.values()]
     const members = all.filter(({ isInAppRoom }) => isInAppRoom)
     const unused = all.filter((link) => !link.hasRelay && !links.isHeld(link))

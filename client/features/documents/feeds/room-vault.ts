@@ -5,6 +5,7 @@ import { asLimitError } from '../../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../../protocol/core/base/promises.ts'
 import {
   asLoadError,
+  type BaseWaypost,
   delayClose,
   getAppRoom,
   getOpenHandle,
@@ -13,7 +14,6 @@ import {
   type Resource,
   type Room,
   shareResource,
-  type Waypost,
 } from '../../../host/index.ts'
 import type { DocumentTarget } from '../vault/document-url.ts'
 import { FirstView } from '../vault/first-view.ts'
@@ -48,7 +48,7 @@ export function openRoomVault(room: Room<object>): { source: VaultSource; parent
 }
 
 class RoomVault implements VaultSource {
-  readonly waypost: Waypost
+  readonly waypost: BaseWaypost
   readonly target: DocumentTarget
   readonly resource: Resource<HandleEvents>
   readonly firstView: FirstView
@@ -57,7 +57,7 @@ class RoomVault implements VaultSource {
 
   readonly #admitted = Promise.withResolvers<Awaited<VaultSource['whenAdmitted']>>()
 
-  constructor(waypost: Waypost, target: DocumentTarget, resource: Resource<HandleEvents>) {
+  constructor(waypost: BaseWaypost, target: DocumentTarget, resource: Resource<HandleEvents>) {
     this.waypost = waypost
     this.target = target
     this.resource = resource

@@ -11,10 +11,10 @@ import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import type { PostNotice } from '../../../../protocol/features/documents/feeds/notices.ts'
 import {
+  type BaseWaypost,
   type CallOptions,
   checkOptions,
   getEdges,
-  type Waypost,
   wallClockMs,
   within,
 } from '../../../host/index.ts'
@@ -44,7 +44,7 @@ const LIST_WAIT_MS = 3_000
 // ---- listing ------------------------------------------------------------------------------------
 
 export async function listDocuments(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   options: ListOptions,
 ): Promise<ListedDocument[]> {
   checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
@@ -61,7 +61,7 @@ export async function listDocuments(
 
 /** Keeps the catalogue connected until `stopped` aborts. */
 export async function watchDocuments(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   listener: ListListener,
   stopped: AbortSignal,
 ): Promise<void> {
@@ -196,7 +196,7 @@ function describeItem(id: string, item: CatalogueItem): ListedDocument {
  * the catalogue would stay listed regardless, so this throws if this device's copy has one.
  */
 export async function dismissDocument(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   url: string,
   options: CallOptions,
 ): Promise<void> {
@@ -223,7 +223,7 @@ export async function dismissDocument(
 
 /** This also succeeds, for any member, if the document is not deleted. So it can be repeated. */
 export async function undeleteDocument(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   nameOrUrl: string,
   options: CallOptions,
 ): Promise<void> {

@@ -7,7 +7,7 @@
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { DocumentProblem } from '../../../../protocol/features/documents/problems.ts'
-import { type OpenIdentity, type Waypost, wallClockMs, within } from '../../../host/index.ts'
+import { type BaseWaypost, type OpenIdentity, wallClockMs, within } from '../../../host/index.ts'
 import type { PreparedMove } from '../../users/index.ts'
 import { Replica } from '../replica.ts'
 import { deriveMemberKeys } from '../vault/access.ts'
@@ -46,7 +46,7 @@ type MoveOutcome =
   | 'lost'
 
 export async function moveDocuments(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   newIdentity: OpenIdentity,
 ): Promise<PreparedMove> {
   const vaults = getOpenVaults(waypost)
@@ -68,7 +68,7 @@ export async function moveDocuments(
 }
 
 /** The caller runs this last, with a client of the new identity. */
-async function inheritCatalogue(newClient: Waypost): Promise<void> {
+async function inheritCatalogue(newClient: BaseWaypost): Promise<void> {
   const vaults = getOpenVaults(newClient)
 
   // The first sync ends by copying the old catalogue (inheritance.ts), and the second uploads that.

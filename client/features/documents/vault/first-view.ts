@@ -1,10 +1,10 @@
 // What the user is waiting to see when a vault first connects. If there is anything, the vault's
 // socket opens before those of background work, and the feeds' first reads go with its handshake.
 
-import { holdBackgroundSockets, startAfterVisible, type Waypost } from '../../../host/index.ts'
+import { type BaseWaypost, holdBackgroundSockets, startAfterVisible } from '../../../host/index.ts'
 
 export class FirstView {
-  readonly #waypost: Waypost
+  readonly #waypost: BaseWaypost
   readonly #opening = Promise.withResolvers<void>()
   /** Undefined once the socket has taken them. */
   #reads: Uint8Array[] | undefined = []
@@ -12,7 +12,7 @@ export class FirstView {
   #start: (() => void) | undefined
 
   /** Background work needs no `closed`, because it shows nothing. */
-  constructor(waypost: Waypost, closed?: AbortSignal) {
+  constructor(waypost: BaseWaypost, closed?: AbortSignal) {
     this.#waypost = waypost
     closed?.addEventListener('abort', () => this.#opening.resolve())
   }

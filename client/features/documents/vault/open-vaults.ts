@@ -10,6 +10,7 @@ import { hasLostAccess } from '../../../../protocol/features/documents/feeds/los
 import { DOCUMENT_KEEP_ALIVE_MS } from '../../../../protocol/features/documents/limits.ts'
 import type { DocumentProblem } from '../../../../protocol/features/documents/problems.ts'
 import {
+  type BaseWaypost,
   BOOKKEEPING_MARK,
   type CallOptions,
   type Changes,
@@ -23,7 +24,6 @@ import {
   loadCode,
   oncePer,
   QUEUED_FILES_FOLDER,
-  type Waypost,
   wallClockMs,
 } from '../../../host/index.ts'
 import { type DocumentAccess, type FoundDocument, findRoom, getDocumentEdge } from './access.ts'
@@ -50,7 +50,7 @@ interface StoredPosts {
 }
 
 export const getOpenVaults = oncePer(
-  (waypost: Waypost) => new OpenVaults(getFeatureHost(waypost, 'documents')),
+  (waypost: BaseWaypost) => new OpenVaults(getFeatureHost(waypost, 'documents')),
 )
 
 export class OpenVaults {

@@ -7,12 +7,12 @@ import { type Lazy, lazy } from '../../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../../protocol/core/crypto/suite.ts'
 import { passwordSeed } from '../../../../protocol/features/documents/crypto/password.ts'
 import {
+  type BaseWaypost,
   oncePer,
   QUEUED_FILES_FOLDER,
   requireSubtle,
   UNSENT_EDITS_FOLDER,
   UNSENT_POSTS_FOLDER,
-  type Waypost,
 } from '../../../host/index.ts'
 import type { DocumentTarget } from './document-url.ts'
 
@@ -83,12 +83,12 @@ export async function toShortcutKey(
 const SEEDS_IN_MEMORY_MAX = 256
 
 const getSeeds = oncePer(
-  (_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX),
+  (_: BaseWaypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX),
 )
 
 /** Stretching a guessable password is slow on purpose, so a client does it only once. */
 export async function derivePasswordSeed(
-  waypost: Waypost,
+  waypost: BaseWaypost,
   network: string,
   { room, password }: DocumentTarget,
 ): Promise<Uint8Array | undefined> {

@@ -2,7 +2,7 @@
 // loaded. A page needs this file before its client has started, so it imports only types of them.
 
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
-import { loadCode, type Waypost, withDownloadTimeout } from '../../../host/index.ts'
+import { type BaseWaypost, loadCode, withDownloadTimeout } from '../../../host/index.ts'
 import type { DocumentTarget } from './document-url.ts'
 import type { FirstView } from './first-view.ts'
 import type { OpenVaults } from './open-vaults.ts'
@@ -10,7 +10,7 @@ import type { Vault } from './vault.ts'
 
 /** Whatever opens a vault for the application: a document, or the feeds of a room. */
 export interface VaultSource {
-  readonly waypost: Waypost
+  readonly waypost: BaseWaypost
   readonly target: DocumentTarget
   readonly resource: { readonly error: WaypostError | undefined; readonly closed: AbortSignal }
   readonly firstView: FirstView

@@ -45,7 +45,7 @@ import {
   type LogRow,
   NO_CONTENT,
 } from '../../../../protocol/features/documents/sync-types.ts'
-import { type FeatureHost, getFeatureHost, nowMs, type Waypost } from '../../../host/index.ts'
+import { type BaseWaypost, type FeatureHost, getFeatureHost, nowMs } from '../../../host/index.ts'
 import { FeedRequests } from '../../documents/feeds/requests.ts'
 import { type DocumentAccess, derivePrivateAccess, hasCopy } from '../../documents/vault/access.ts'
 import { AclChanges } from '../../documents/vault/acl-changes.ts'
@@ -90,7 +90,7 @@ type Purpose = 'content' | 'acl' | 'undelete'
 type Work<Result> = (connection: LogConnection, signal: AbortSignal) => Result | Promise<Result>
 
 /** Derives the secret that the backend gives to the users who have this role in this epoch. */
-export function groupSeed(waypost: Waypost, { generation }: RoomEpoch, role: GroupRole) {
+export function groupSeed(waypost: BaseWaypost, { generation }: RoomEpoch, role: GroupRole) {
   return getFeatureHost(waypost, 'documents').self.secret(`group ${role} ${generation}`)
 }
 
@@ -161,7 +161,7 @@ export class RoomLog {
    * of the old content can find its way into it. We store how many have been deleted, because the
    * edge forgets a deletion if it loses data or is restored from a backup.
    */
-  static async open(waypost: Waypost, room: string, purpose: Purpose): Promise<RoomLog> {
+  static async open(waypost: BaseWaypost, room: string, purpose: Purpose): Promise<RoomLog> {
     const host = getFeatureHost(waypost, 'documents')
     const countKey = DELETED_COUNT_FOLDER + room
     const storedCount = await host.storage.get(countKey)
@@ -191,7 +191,7 @@ export class RoomLog {
   }
 
   /** Resolves to true if the room has ever had a document. It goes by our own storage. */
-  static async exists(waypost: Waypost, room: string): Promise<boolean> {
+  static async exists(waypost: BaseWaypost, room: string): Promise<boolean> {
     const host = getFeatureHost(waypost, 'documents')
     const { id } = await deriveAccess(host, room, 0)
     return hasCopy(host, toBase64url(id))

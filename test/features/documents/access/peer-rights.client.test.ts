@@ -14,12 +14,12 @@ import { type Access, createToken } from '../../../../client/features/server/ind
 import { getFeatureHost } from '../../../../client/host/feature-registry.ts'
 import { getConnectivity } from '../../../../client/host/index.ts'
 import type { ReadyWaypost } from '../../../../client/index.ts'
-import { getClient } from '../../../../client/runtime/client.ts'
 import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { cheapenPasswords } from '../../../support/clients/cheap-passwords.ts'
 import { closeDiscarding, newRoom } from '../../../support/clients/clients.ts'
 import { connect, type NodeOptions } from '../../../support/clients/node-client.ts'
+import { peeringOf } from '../../../support/clients/peering.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
 import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
@@ -82,7 +82,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
 }
 
 function seesInDocumentRoom(peer: ReadyWaypost, other: ReadyWaypost): boolean {
-  return [...getClient(peer).connections].some(
+  return [...peeringOf(peer).connections].some(
     ({ name, members }) =>
       name.startsWith(DOCUMENT_SCOPE) && members.some(({ id }) => id === other.id),
   )

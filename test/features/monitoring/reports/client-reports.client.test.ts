@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { startReports } from '../../../../client/features/monitoring/index.ts'
 import { getClient } from '../../../../client/runtime/client.ts'
 import { codeOf, openClient, openRoom } from '../../../support/clients/clients.ts'
+import { peeringOf } from '../../../support/clients/peering.ts'
 import { reportOf } from '../../../support/clients/report.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
@@ -98,7 +99,7 @@ describe('clients that send reports', () => {
 
 it('counts only the application’s messages as failed once their recipient has left', async () => {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const { links } = getClient(clients[0]!)
+  const { links } = peeringOf(clients[0]!)
   const link = [...links.all.values()][0]!
   await clients[1]!.close()
   await expect.poll(() => rooms[0]!.peers).toEqual([])

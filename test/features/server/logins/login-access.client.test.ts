@@ -5,9 +5,9 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { openDocument } from '../../../../client/features/documents/index.ts'
 import type { LoginAccess } from '../../../../client/features/server/index.ts'
 import type { LoggedInWaypost, ReadyWaypost } from '../../../../client/index.ts'
-import { getClient } from '../../../../client/runtime/client.ts'
 import type { Topology } from '../../../../protocol/features/monitoring/topology.ts'
 import { codeOf } from '../../../support/clients/clients.ts'
+import { peeringOf } from '../../../support/clients/peering.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
@@ -45,7 +45,7 @@ async function openRefusedPage(userId?: string) {
 }
 
 function getWaitingRoom(waypost: ReadyWaypost) {
-  const rooms = [...getClient(waypost).connections]
+  const rooms = [...peeringOf(waypost).connections]
   return rooms.find(({ name }) => name.startsWith('waypost/waiting/'))
 }
 
@@ -142,7 +142,7 @@ describe('a waiting room', () => {
     await first.changeAccess({ rooms: ['acme/*'] })
     for (const { waypost, onAccess } of [first, second]) {
       await expect.poll(() => onAccess).toHaveBeenCalledOnce()
-      expect(getClient(waypost).links.all.size).toBe(0)
+      expect(peeringOf(waypost).links.all.size).toBe(0)
     }
   })
 

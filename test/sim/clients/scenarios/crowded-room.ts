@@ -235,7 +235,7 @@ export class CrowdedRoom {
     const room = await member.waypost.room<Cursor>('hall', { presence: { name, x: 0 } }).ready
     const client = this.#product.getClient(member.waypost) as Client
     member.room = room
-    member.sinceMs = client.findConnection(room.name)?.machine.firstSinceMs ?? 0
+    member.sinceMs = client.peering?.findConnection(room.name)?.machine.firstSinceMs ?? 0
 
     room.on('missed', () => this.missedEvents++)
     room.on('update', ({ presence }) => {

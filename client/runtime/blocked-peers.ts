@@ -4,8 +4,6 @@
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { ClientParts } from '../core/client-parts.ts'
 import type { ClientFeatures } from '../core/extensions.ts'
-import type { Links } from '../core/link/links.ts'
-import type { AppRoom } from './app-room.ts'
 
 /**
  * Each storage key consists of this prefix and the id of a blocked peer.
@@ -15,9 +13,9 @@ export const BLOCKED_PREFIX = 'blocked/'
 
 interface BlockingClient {
   readonly parts: ClientParts
-  readonly links: Links
+  readonly blocked: Set<string>
   readonly features: ClientFeatures | undefined
-  readonly joinedRooms: readonly AppRoom[]
+  readonly peering: { blockChanged(peerId: string): void } | undefined
 }
 
 /** Implements `waypost.block()`, which also unblocks. */
@@ -36,32 +34,20 @@ export async function setBlockedAndSave(
 
 /** Hides a peer from all rooms and documents, or shows it again. This stores nothing. */
 export function applyBlocked(
-  { links, joinedRooms, features }: BlockingClient,
+  { blocked, peering, features }: BlockingClient,
   peerId: string,
   isBlocked: boolean,
 ): void {
-  if (links.blocked.has(peerId) === isBlocked) {
+  if (blocked.has(peerId) === isBlocked) {
     return
   }
 
   if (isBlocked) {
-    links.blocked.add(peerId)
+    blocked.add(peerId)
   } else {
-    links.blocked.delete(peerId)
+    blocked.delete(peerId)
   }
 
-  // A blocked peer gets no direct connection. After unblocking, there is none to close, but this
-  // resets the negotiation, so that the next attempt starts afresh.
-  for (const link of links.all.values()) {
-    const isLinkToPeer = link.id === peerId
-    if (isLinkToPeer) {
-      link.closeDirect()
-    }
-  }
-
-  for (const room of joinedRooms) {
-    room.refilter()
-  }
-
+  peering?.blockChanged(peerId)
   features?.extensions.onBlockChange?.()
 }
