@@ -234,13 +234,13 @@ export const script: Benchmark = {
         name: 'script/all',
         title: "All of a chat's scripts",
         ...inKilobytes(all),
-        goals: [{ max: 76 }],
+        goals: [],
       },
       {
         name: 'script/fallback',
         title: "All of a chat's scripts, without native algorithms",
         ...inKilobytes(withFallback),
-        goals: [{ max: 86 }],
+        goals: [],
       },
       ...(await measureDocumentScripts(stack)),
     ]

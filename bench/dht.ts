@@ -85,7 +85,7 @@ interface Contestant extends Pick<Store, 'put'> {
 }
 
 const WAYS = [
-  { way: 'client', title: 'With a client', goals: { scripts: 115, connections: 0 } },
+  { way: 'client', title: 'With a client', goals: { scripts: 73, connections: 0 } },
   { way: 'reader', title: 'Without a client', goals: { scripts: 25, connections: 0 } },
   { way: 'mesh', title: 'With the mesh', goals: {} },
 ] as const

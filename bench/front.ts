@@ -38,8 +38,15 @@ export async function trustFlag(): Promise<string> {
   return `--ignore-certificate-errors-spki-list=${hash}`
 }
 
-/** Creates a server that passes every request that is not for a page on to `port`. */
-export async function createFront(stack: AsyncDisposableStack, port: number): Promise<Server> {
+/**
+ * Creates a server that passes every request that is not for a page on to `port`. Those below
+ * `/api/` go to `apiPort`.
+ */
+export async function createFront(
+  stack: AsyncDisposableStack,
+  port: number,
+  apiPort = port,
+): Promise<Server> {
   const pem = await credentials()
   const front = createSecureServer({
     key: pem,
@@ -54,7 +61,7 @@ export async function createFront(stack: AsyncDisposableStack, port: number): Pr
 
   front.on('request', (request, response) => {
     if (!servePage(request.url, response)) {
-      forwardRequest(request, response, port)
+      forwardRequest(request, response, request.url.startsWith('/api/') ? apiPort : port)
     }
   })
 

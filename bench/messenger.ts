@@ -76,7 +76,7 @@ async function measureFirstVisits(rounds: number): Promise<Row[]> {
       title: 'All scripts of a page with mail',
       unit: 'kB',
       samples: samplesOf(scripts, ({ bytes }) => bytes / 1_000),
-      goals: [],
+      goals: [{ max: 107 }],
     },
     {
       name: 'messenger/open',

@@ -13,6 +13,7 @@ import { dhtEdge, dhtVisit } from './dht.ts'
 import { reopening, typing } from './documents.ts'
 import { distantChat, distantFile, lossyFile, nearbyFile } from './file.ts'
 import { joinNewRoom, joinNewVisitor } from './join.ts'
+import { loggedIn } from './logged-in.ts'
 import { mail } from './mail.ts'
 import { idleMemory } from './memory.ts'
 import { mailInBrowsers } from './messenger.ts'
@@ -46,6 +47,7 @@ const HEADLINE: readonly Benchmark[] = [
 
 const ALL: readonly Benchmark[] = [
   ...HEADLINE,
+  loggedIn,
   typing,
   distantFile,
   lossyFile,

@@ -51,7 +51,7 @@ export async function openStage<Name extends Library>(
   progress.show('starting the servers')
   const ports = await byName(libraries, (library) => {
     return library === WAYPOST
-      ? startEdge(stack, internet, edgeSettings)
+      ? startEdge(stack, internet.stunUrls, edgeSettings)
       : startCompetitor(stack, library)
   })
   const addresses = await byName(libraries, async (library) => {
@@ -87,9 +87,10 @@ export default {
   },
 }`
 
-async function startEdge(
+/** Returns the port of the edge. */
+export async function startEdge(
   stack: AsyncDisposableStack,
-  { stunUrls }: Internet,
+  stunUrls: Internet['stunUrls'],
   settings: Worker['settings'],
 ): Promise<number> {
   const worker = await deployedWorker()
@@ -111,7 +112,7 @@ export async function startCompetitor(
 ): Promise<number> {
   if (library === 'PartyKit') {
     const script = await bundle({ entryPoints: ['bench/bare/partyserver.ts'], minify: true })
-    const classes = { Chat: 'Chat', Lobby: 'Lobby' }
+    const classes = { Chat: 'Chat', Lobby: 'Lobby', Team: 'Team' }
     return stack.use(await startWorkerd({ script, classes, settings: {} })).port
   }
 

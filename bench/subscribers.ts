@@ -186,7 +186,7 @@ export const topicSubscribers: Benchmark = {
         title: "A subscriber's scripts",
         unit: 'kB',
         samples: samplesOf(scripts, (bytes) => bytes / 1_000),
-        goals: { edge: [{ max: 112 }], mesh: [] },
+        goals: { edge: [{ max: 66 }], mesh: [] },
       },
       {
         name: 'connections',

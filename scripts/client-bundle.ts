@@ -23,9 +23,11 @@ const SHARED_WITH_FEATURES = [
   'client/core/edge/edge-socket.ts',
   'client/rooms/room-handles.ts',
   'protocol/core/base/formats/codec.ts',
+  'protocol/core/base/token-bucket.ts',
   'protocol/core/link/direct-watch.ts',
   'protocol/core/reconnecting-socket/reconnecting-socket.ts',
   'protocol/core/wire/batch.ts',
+  'protocol/core/wire/feature-absence.ts',
 ]
 
 /** These entry points must not load the client's core. */

@@ -1,6 +1,6 @@
 // Gives the code that reports metrics to the edge access to the client. It is separate from
-// `FeatureHost`, because every client with a room sends reports, and a page without features should not
-// download that host.
+// `FeatureHost`, because every client with a room sends reports, and a page without features should
+// not download that host.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { BaseWaypost, On } from '../core/api.ts'

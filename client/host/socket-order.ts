@@ -1,5 +1,5 @@
-// Chromium opens one WebSocket to a host at a time, so each socket delays those behind it by a round
-// trip. Background work therefore lets the sockets go first for which the user is waiting.
+// Chromium opens one WebSocket to a host at a time, so each socket delays those behind it by a
+// round trip. Background work therefore lets the sockets go first for which the user is waiting.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { BaseWaypost } from '../core/api.ts'

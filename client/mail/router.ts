@@ -124,12 +124,13 @@ function answerProbes({ peers, report }: FeatureHost): void {
 async function startMail(host: FeatureHost, channels: RouterPort): Promise<Mail | undefined> {
   const users = getUsers(host.waypost)
 
-  // The mailbox needs the edge's time and a pass, and neither has to wait for anything else.
+  // The mailbox needs the edge's time and a pass, and neither has to wait for mail's code. A first
+  // enrolment brings the pass with it.
   void host.edge.clock.ready()
-  getEdges(host).prefetchPass()
+  const enrolled = users.ready.then(() => getEdges(host).prefetchPass())
 
   // `users.ready` rejects if the edge refuses this device, which must then not open a mailbox.
-  const [code] = await Promise.all([loadMail(), users.ready])
+  const [code] = await Promise.all([loadMail(), enrolled])
   const device = await users.deviceId()
 
   if (host.signal.aborted) {

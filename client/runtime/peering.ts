@@ -1,5 +1,6 @@
-// A client's *peering* is all that connects it to other peers: its rooms, the links to their members,
-// and the streams on those links. This class owns them, and routes what arrives over a link.
+// A client's *peering* is all that connects it to other peers: its rooms, the links to their
+// members, and the streams on those links. This class owns them, and routes what arrives over a
+// link.
 //
 // A client has none until the application or a feature first needs a room or a link. The client
 // (client.ts) imports only this file's types, so a page without either does not load this code.
@@ -432,7 +433,9 @@ export class Peering implements LinksListener {
     }
   }
 
-  /** Ends the streams, and leaves all rooms. `error` is the failure that closes the client, if any. */
+  /**
+   * Ends the streams, and leaves all rooms. `error` is the failure that closes the client, if any.
+   */
   leaveAll(error: WaypostError | undefined): Promise<unknown> {
     for (const stop of this.#stopWatching) {
       stop()

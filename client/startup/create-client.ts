@@ -36,8 +36,8 @@ const loadLogin = () => loadCode(() => import('./login.ts'))
 
 /**
  * Creates a client without `room()`, for a page that uses only mail, topics or the DHT. Such a page
- * loads the code for rooms and WebRTC only if it joins a mesh or makes a large download. In all else,
- * this is the `createClient()` of `waypost`.
+ * loads the code for rooms and WebRTC only if it joins a mesh or makes a large download. In all
+ * else, this is the `createClient()` of `waypost`.
  *
  * @example
  * const waypost = createClient({ edge: '/edge' })

@@ -101,7 +101,9 @@ export async function attachClient(
   return client
 }
 
-/** Starts the client's periodic reports to the edge once it has a room, whose socket carries them. */
+/**
+ * Starts the client's periodic reports to the edge once it has a room, whose socket carries them.
+ */
 function startReports(client: Client): void {
   const { edges, failures } = client.parts
   const options = { retryWhile: () => !client.isClosed }

@@ -1,5 +1,5 @@
-// A company's deployment: an edge that enforces its limits, and the app's server with its login
-// handler. Both come from the packed package, as do the page and the colleagues' clients.
+// A company's deployment: an edge, and the app's server with its login
+// handler. That comes from the packed package, as do the page and the colleagues' clients.
 
 import { execFileSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
@@ -12,7 +12,6 @@ import { basename, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { pathToFileURL } from 'node:url'
 import { build, type Plugin } from 'esbuild'
-import type { TestEdge } from '../../cli/test-edge.ts'
 import type { Backend, LoginAccess } from '../../client/features/server/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { browserBundle } from '../../scripts/bundle.ts'
@@ -37,9 +36,11 @@ export type Sdk = typeof import('../../cli/test-edge.ts') &
 
 const NODE_ENTRY_POINTS = ['test', 'node', 'attachments', 'server', 'documents', 'feeds']
 
-export class Company {
+type Secrets = Record<'TOKEN_SECRET' | 'IDENTITY_SECRET', string>
+
+export class Company<Edge extends { readonly url: string } = { readonly url: string }> {
   readonly sdk: Sdk
-  readonly edge: TestEdge
+  readonly edge: Edge
   readonly backend: Backend
   /** The app's database: the rooms that each user may enter, besides the team's and the board. */
   readonly grants = new Map<string, string[]>()
@@ -47,15 +48,19 @@ export class Company {
   origin = ''
   readonly #folder: string
 
-  private constructor(sdk: Sdk, edge: TestEdge, backend: Backend, folder: string) {
+  private constructor(sdk: Sdk, edge: Edge, backend: Backend, folder: string) {
     this.sdk = sdk
     this.edge = edge
     this.backend = backend
     this.#folder = folder
   }
 
-  /** Everything that this starts ends with `stack`. */
-  static async start(stack: AsyncDisposableStack, tarball: string): Promise<Company> {
+  /** Everything that this starts ends with `stack`, as the caller's edge must. */
+  static async start<Edge extends { readonly url: string }>(
+    stack: AsyncDisposableStack,
+    tarball: string,
+    startEdge: (sdk: Sdk, secrets: Secrets) => Promise<Edge>,
+  ): Promise<Company<Edge>> {
     const folder = temporaryFolder(stack)
     const resolve = install(tarball, folder)
     const modules = NODE_ENTRY_POINTS.map((name) => resolve(`waypost/${name}`))
@@ -64,20 +69,25 @@ export class Company {
       ...(await Promise.all(modules.map((path) => import(pathToFileURL(path).href)))),
     )
 
-    // Only the STUN servers differ from the defaults, because tests stay on this machine.
     const secrets = { TOKEN_SECRET: randomUUID(), IDENTITY_SECRET: randomUUID() }
-    const edge = stack.use(
-      await sdk.startEdge({ cloud: true, vars: { ...secrets, ICE_SERVERS: '[]' } }),
-    )
+    const edge = await startEdge(sdk, secrets)
 
     const company = new Company(sdk, edge, sdk.createBackend(secrets, { edge: edge.url }), folder)
     await company.#serve(stack, await bundlePage(resolve))
     return company
   }
 
+  /** The path of the login handler for a new session of this user. */
+  static authPath(userId: string, loggedInAt = new Date()): string {
+    return `/api/waypost?user=${userId}&since=${loggedInAt.getTime()}`
+  }
+
   /** The address of the app on one device. Each has its own login and its own IP address. */
   newDeviceUrl(userId: string, loggedInAt = new Date()): string {
-    const query = new URLSearchParams({ edge: this.edge.url, auth: authPath(userId, loggedInAt) })
+    const query = new URLSearchParams({
+      edge: this.edge.url,
+      auth: Company.authPath(userId, loggedInAt),
+    })
     return `${this.origin}/?${query}`
   }
 
@@ -85,7 +95,7 @@ export class Company {
   async asUser<Result>(userId: string, work: (waypost: Waypost) => Promise<Result>) {
     const waypost = this.sdk.createClient({
       edge: this.edge.url,
-      auth: this.origin + authPath(userId, new Date()),
+      auth: this.origin + Company.authPath(userId),
       directory: mkdtempSync(join(this.#folder, 'device-')),
       relayOnly: true,
     })
@@ -138,10 +148,6 @@ export class Company {
 }
 
 const PAGE = '<!doctype html><body><script type="module" src="page.js"></script>'
-
-function authPath(userId: string, loggedInAt: Date): string {
-  return `/api/waypost?user=${userId}&since=${loggedInAt.getTime()}`
-}
 
 /** Unpacks the package beside links to our dependencies. Returns the folder's `resolve`. */
 function install(tarball: string, folder: string): (specifier: string) => string {

@@ -9,7 +9,11 @@ import { CI_SIZE, FULL_SIZE, writeHistory } from './history.ts'
 
 async function playBusyDay(_: number, { print, isBrief }: LongRunOptions): Promise<LongRunResult> {
   await using stack = new AsyncDisposableStack()
-  const company = await Company.start(stack, packPackage().tarball)
+
+  // The edge enforces its limits. Only the STUN servers differ, because tests stay on this machine.
+  const company = await Company.start(stack, packPackage().tarball, async (sdk, secrets) =>
+    stack.use(await sdk.startEdge({ cloud: true, vars: { ...secrets, ICE_SERVERS: '[]' } })),
+  )
   const browser = stack.use(await startChromium())
   const size = isBrief ? CI_SIZE : FULL_SIZE
 

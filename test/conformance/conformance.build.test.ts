@@ -215,6 +215,15 @@ for (const { platform, partner } of PAIRS) {
       },
     )
 
+    it('waypost/base publishes in a topic', async () => {
+      const topic = unique('topic')
+      await both((peer) => peer.openTopic(topic, {}))
+      await both(async (peer, other, name) => {
+        await peer.publishWithoutRooms(edge, topic, `${name} in ${topic}`)
+        await receives(other, `topic: ${name} in ${topic}`)
+      })
+    })
+
     it('waypost/documents merges edits', async () => {
       const document = unique('document')
       await both((peer) => peer.openDocument(document))

@@ -155,7 +155,7 @@ describe('the edge', () => {
     const tab = await team.device('ada', 'stolen phone').open({ features: [] })
     const thief = clientOf({ tab })
     const { session, connectionKey } = thief.parts.identity
-    const hello = await tab.run(() => thief.peering!.links.ownKeys.cardFrame('both'))
+    const hello = await tab.run(() => team.sdk.getPeering(thief).links.ownKeys.cardFrame('both'))
 
     const stayAndProof = adasListing.credentials.subarray(connectionKey.credentials.length)
     const credentials = concat([connectionKey.credentials, stayAndProof])

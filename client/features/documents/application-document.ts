@@ -315,7 +315,8 @@ export class ApplicationDocument implements VaultSource {
       await this.#loadEarly()
     }
 
-    // With no stored copy to show, the download competes with nothing. `#findKey` reports a failure.
+    // With no stored copy to show, the download competes with nothing. `#findKey` reports a
+    // failure.
     if (this.#earlyStorage === undefined && typeof location !== 'undefined') {
       loadEngine().catch(() => {})
     }

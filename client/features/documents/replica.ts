@@ -1,7 +1,7 @@
 // Syncs a local document with the edge and with peers. A replica is the reader of its vault's log
-// (vault.ts): it applies the entries that arrive, and supplies the edits and checkpoints that leave.
-// The application reaches one through its handles, while the catalogue and the background sync use
-// theirs directly.
+// (vault.ts): it applies the entries that arrive, and supplies the edits and checkpoints that
+// leave. The application reaches one through its handles, while the catalogue and the background
+// sync use theirs directly.
 
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { lazy, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -244,7 +244,9 @@ export class Replica implements LogReader {
     })
   }
 
-  /** Resolves once we have read what the edge has now, and have found our edits so far in the log. */
+  /**
+   * Resolves once we have read what the edge has now, and have found our edits so far in the log.
+   */
   syncEdits(options?: CallOptions): Promise<void> {
     return this.vault.sync(options, (signal) => this.#waitUntilLogged(signal))
   }

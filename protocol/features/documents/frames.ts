@@ -10,7 +10,8 @@ import { SIZES } from '../../core/crypto/suite.ts'
 
 /**
  * Prefix of the subprotocol that holds the first `read` frame, in base64url. Sending that frame
- * with the upgrade request saves a round trip. Further such subprotocols may hold `readFeed` frames.
+ * with the upgrade request saves a round trip. Further such subprotocols may hold `readFeed`
+ * frames.
  */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**

@@ -1,7 +1,7 @@
 // Decides everything about an open document's exchange with the edge: when to connect, which key to
 // present, how to read the log, what to append and when, whether to compact, and whether this
-// client may write at all. client/features/documents/vault/vault.ts is its host. README.md defines the
-// terms.
+// client may write at all. client/features/documents/vault/vault.ts is its host. README.md defines
+// the terms.
 //
 // Verifying, decrypting and requests take time, so the machine hands them to its host as *jobs*. A
 // *procedure* is a series of jobs, such as the reading of one page. It is written as a generator

@@ -17,18 +17,21 @@ const ROOT_PACKAGE = /^(?:react|react-dom|yjs|zod)(?:\/[\w-]+)?$/
 const PROGRAM = 'program.tsx'
 const IS_PROGRAM = /^program\.tsx$/
 
-/** A program's `waypost` tells the page about each client, so that its id can be shown as a name. */
-const CLIENT = 'client.js'
-const IS_CLIENT = /^client\.js$/
-const CLIENT_SOURCE = JSON.stringify(resolveToSource('waypost'))
-const CLIENT_CODE = `export * from ${CLIENT_SOURCE}
-import { createClient as create } from ${CLIENT_SOURCE}
+/** These entry points tell the page about each client, so that its id can be shown as a name. */
+const IS_CLIENT = /^waypost(\/base)?$/
+
+function wrapClient(entryPoint: string): string {
+  const source = JSON.stringify(resolveToSource(entryPoint))
+
+  return `export * from ${source}
+import { createClient as create } from ${source}
 
 export function createClient(...options) {
   const client = create(...options)
   globalThis.onClientCreated?.(client)
   return client
 }`
+}
 
 export async function bundleProgram(code: string): Promise<string> {
   // esbuild would expand an import with a computed path into files, without asking our plugin.
@@ -52,17 +55,13 @@ function programPlugin(code: string): Plugin {
     name: 'program',
     load: {
       filter: { id: [IS_PROGRAM, IS_CLIENT] },
-      handler: (name) => (name === PROGRAM ? code : CLIENT_CODE),
+      handler: (name) => (name === PROGRAM ? code : wrapClient(name)),
     },
 
     resolveId: {
       filter: [include(or(id(IS_PROGRAM), importerId(IS_PROGRAM)))],
       async handler(name) {
-        if (name === 'waypost') {
-          return CLIENT
-        }
-
-        const source = name === PROGRAM ? name : resolveToSource(name)
+        const source = name === PROGRAM || IS_CLIENT.test(name) ? name : resolveToSource(name)
         if (source !== undefined) {
           return source
         }

@@ -7,6 +7,7 @@
 
 import { openAgreement, type ReadyAgreement, verifyDecision } from '../../../client/agreement.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
+import { createClient as createBaseClient } from '../../../client/base.ts'
 import { configure, type HeldLink, hold } from '../../../client/connections.ts'
 import { createDhtReader } from '../../../client/dht/reader.ts'
 import { openDht } from '../../../client/dht.ts'
@@ -120,6 +121,12 @@ export const actions = {
     topic.on('message', (text) => void received.push(`topic: ${text}`))
   },
   publish: async (text: string) => void (await topic.send(text)),
+  async publishWithoutRooms(edge: string, name: string, text: string) {
+    const base = createBaseClient({ edge })
+    await openTopic(base, name)
+      .send(text)
+      .finally(() => base.close())
+  },
 
   async openDocument(name: string) {
     const password = 'the password of the document'

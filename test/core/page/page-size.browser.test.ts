@@ -2,7 +2,7 @@
 // `npm run size` shows what the sizes consist of.
 
 import type { Page, Route } from 'playwright-core'
-import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { TestBrowser } from '../../support/pages/browser.ts'
 import { ChatPage, hidePostQuantum } from '../../support/pages/chat-page.ts'
@@ -14,7 +14,6 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
  */
 const FIRST_BYTES_MAX = 76_000
 const TOTAL_BYTES_MAX = 91_700
-const TOPIC_BYTES_MAX = 102_500
 
 /** Keeps the page from loading any script that its HTML does not name. */
 async function withholdLazyScripts(page: Page, withhold: (route: Route) => unknown = () => {}) {
@@ -111,30 +110,6 @@ it('a page that only chats never loads the code for streams or for other feature
   expect(files).not.toContain('user-checks')
   expect(files).not.toContain('noble-classical')
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(TOTAL_BYTES_MAX)
-})
-
-const TOPIC_PAGE = `import { createClient } from 'waypost'
-import { openTopic } from 'waypost/topics'
-globalThis.topic = openTopic(createClient({ edge: location.hash.slice(1) }), 'news')
-topic.on('message', (text) => { globalThis.received = text })`
-
-it("a topic's subscriber loads no code for the mesh by default", async () => {
-  const site = await ChatPage.build(TOPIC_PAGE)
-  onTestFinished(() => site.close())
-
-  const [ada, bob] = [await browser.emptyPage(), await browser.emptyPage()]
-  for (const page of [ada, bob]) {
-    await site.open(page, edge.url)
-    await page.waitForFunction('globalThis.topic?.size', undefined, { polling: 50 })
-  }
-
-  await ada.evaluate(`topic.send('Hello')`)
-  await bob.waitForFunction('globalThis.received', undefined, { polling: 50 })
-  await bob.waitForLoadState('networkidle')
-
-  const { files, gzippedBytes } = site.scriptsOf(bob)
-  expect(files.join()).not.toMatch(/connections|overlay/)
-  expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(TOPIC_BYTES_MAX)
 })
 
 it('a page rejoins after an outage of the edge, although its site has gone down too', async () => {

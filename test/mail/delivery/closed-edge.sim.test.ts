@@ -218,7 +218,7 @@ it('makes two calls to mailboxes and writes four rows there, for a message with 
   expect(await sendAndReadMeters()).toEqual({ calls: calls + 2, rows: rows + 4 })
 })
 
-it('opens a first mailbox in four round trips, of which one enrols the device', async () => {
+it('opens a first mailbox in three round trips, of which one enrols the device', async () => {
   const { edge, world } = team
   const answer = edge.answer.bind(edge)
   let roundTrips = 0
@@ -234,5 +234,5 @@ it('opens a first mailbox in four round trips, of which one enrols the device', 
 
   const ada = await open('ada')
   expect(await ada.status()).toMatchObject({ state: 'open' })
-  expect(roundTrips).toBe(4)
+  expect(roundTrips).toBe(3)
 })

@@ -70,6 +70,13 @@ it('`waypost/server` loads neither the core of the client nor its cryptography',
   expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
 })
 
+it.each(['base', 'mail', 'dht', 'users', 'features/topics/index'])(
+  'client/%s.js does not load the rooms',
+  async (entry) => {
+    expect(await loadedBy(`client/${entry}.js`)).not.toContain('chunks/rooms.js')
+  },
+)
+
 it('`waypost/dht/reader` does not load the core of the client', async () => {
   const loaded = await loadedBy('client/dht/reader.js')
 

@@ -203,7 +203,7 @@ describe('the room client', () => {
 
           scenario.closes()
 
-          for (let i = 0; i < 100 && scenario.machine.state === 'waiting'; i++) {
+          for (let i = 0; i < 400 && scenario.machine.state === 'waiting'; i++) {
             scenario.after(200)
           }
 

@@ -1,7 +1,8 @@
 // Tests the REGION setting. The local runtime has only one region, so the test checks the
 // location hint that the Worker passes.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { createSubprotocols } from '../../support/clients/passes.ts'
 import { ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'
@@ -19,4 +20,13 @@ it.each([
   }
   await askWith({ REGION, ROOMS: { getByName } }, `${ORIGIN}/v1/rooms/region`, { headers })
   expect(asked).toEqual([expected])
+})
+
+it('requests a service in that region too', async () => {
+  const getByName = vi.fn(() => ({ run: async () => 0 }))
+  const env = { REGION: 'apac', SERVICE_OBJECTS: { getByName } }
+
+  await serviceClient<{ leaveInMs(): number }>(env, 'drain').leaveInMs()
+
+  expect(getByName).toHaveBeenCalledWith('#drain', { locationHint: 'apac' })
 })

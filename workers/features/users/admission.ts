@@ -16,9 +16,9 @@ import {
   cachedOwnerEntry,
   cachedUserState,
   currentUserState,
+  excuseWait,
   getDirectoryShard,
   invalidateCachedUser,
-  keepOwnRead,
 } from './directory.ts'
 
 /**
@@ -88,9 +88,8 @@ async function lookUpCaller(c: EdgeContext, userId: string, callerId: PeerId) {
     currentUserState(c, userId),
     getDirectoryShard(c, callerId).claimant(callerId),
   ])
+  excuseWait(c)
 
-  // Only a delay that the caller can cause calls for a second read, and the other shard's is none.
-  keepOwnRead(c, state)
   return { state, isUnclaimed: claimant === undefined }
 }
 

@@ -65,14 +65,21 @@ export async function currentUserState(c: EdgeContext, userId: string): Promise<
 
   invalidateCachedUser(c, userId)
   const state = await cachedUserState(c, userId)
-  keepOwnRead(c, state)
+  ownReads.set(c.req.raw, { state, atMs: Date.now() })
 
   return state
 }
 
-/** Lets the request use this state, which it has read itself, for a moment from now. */
-export function keepOwnRead(c: EdgeContext, state: UserState): void {
-  ownReads.set(c.req.raw, { state, atMs: Date.now() })
+/**
+ * Lets the request's own read count as made now, after waiting for another shard. A thief may be
+ * able to slow that shard down, so only a short wait is excused.
+ */
+export function excuseWait(c: EdgeContext): void {
+  const earlier = ownReads.get(c.req.raw)
+  if (earlier !== undefined) {
+    const atMs = Math.min(Date.now(), earlier.atMs + OWN_READ_AGE_MS_MAX)
+    ownReads.set(c.req.raw, { ...earlier, atMs })
+  }
 }
 
 function readCached<Value>(

@@ -98,7 +98,9 @@ class RoomVault implements VaultSource {
     return this
   }
 
-  /** An outage is an error only until we are admitted, because a feed may then have a stored page. */
+  /**
+   * An outage is an error only until we are admitted, because a feed may then have a stored page.
+   */
   #showStatus({ status, error, connectionError }: Vault, isAdmitted = this.resource.isReady): void {
     if (status.hasEnded) {
       return void this.resource.end(error)

@@ -28,7 +28,9 @@ import { FeedRequests, refusalError } from './requests.ts'
 
 const RETRY_MS = { first: 100, max: 10_000 } as const
 
-/** A file may never fit the allowance, so we give its post up rather than hold up all later ones. */
+/**
+ * A file may never fit the allowance, so we give its post up rather than hold up all later ones.
+ */
 const FINAL_FILE_ERRORS: readonly ErrorCode[] = ['quota', 'too-large', 'read-only', 'damaged']
 
 export interface FeedView extends OutboxView {
@@ -57,8 +59,9 @@ export const trackPosts = oncePer((vaults: OpenVaults) => {
   })
 
   const findStranded = async () => {
-    const sending = listOpen().filter(({ isSending }) => isSending)
+    // We ask who is sending only afterwards, because the user may post while we list.
     const stored = await host.storage.list(FOLDERS.posts)
+    const sending = listOpen().filter(({ isSending }) => isSending)
     const isSent = (key: string) => sending.some(({ outbox }) => outbox.pending.has(key))
 
     return stored.filter(([key]) => !isSent(key)).map(([key]) => documentIdInKey(key))

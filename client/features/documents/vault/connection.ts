@@ -179,7 +179,9 @@ export class LogConnection {
   /** The edge answers requests in their order. */
   readonly #requests: PromiseWithResolvers<Response>[] = []
 
-  /** The requests that went with the handshake, by their frames, until they are used or outdated. */
+  /**
+   * The requests that went with the handshake, by their frames, until they are used or outdated.
+   */
   readonly #earlyRequests = new Map<string, PromiseWithResolvers<Response>>()
 
   /** Our copy of the edge's token bucket for this socket, and the requests that wait for it. */
@@ -251,8 +253,8 @@ export class LogConnection {
   }
 
   /**
-   * Prepares to send `readFeed` frames with the handshake, and returns those that fit, in base64url.
-   * `request` later answers each of them once without asking the edge.
+   * Prepares to send `readFeed` frames with the handshake, and returns those that fit, in
+   * base64url. `request` later answers each of them once without asking the edge.
    */
   expectAnswers(frames: readonly Uint8Array[]): string[] {
     const keys = [...new Set(frames.map(toBase64url))].slice(0, FEED_PAGES_IN_FLIGHT)
@@ -286,13 +288,12 @@ export class LogConnection {
   /** Waits as long as the edge's rate limit requires. A board's badges delay no other request. */
   async request(frame: Uint8Array, expectsPage?: boolean): Promise<Response> {
     const parsed = parseDocumentFrame(frame) as DocumentFrame
-    const request = Promise.withResolvers<Response>()
-
-    // The edge refuses an early read if we were not a member yet.
     const early = parsed.kind === 'readFeed' && this.#takeEarlyAnswer(frame)
-    if (early && (await early).result === 'ok') {
+    if (early) {
       return early
     }
+
+    const request = Promise.withResolvers<Response>()
 
     const sendWhenAllowed = async () => {
       const permit = take(this.#bucket, REQUEST_RATE, countTokens(parsed), nowMs())

@@ -39,7 +39,9 @@ const getHeldOutboxes = oncePer(
   (_: FeatureHost) => new Map<string, { outbox: Outbox; holds: number }>(),
 )
 
-/** A room's feeds and its document each have a vault, and share one outbox until both release it. */
+/**
+ * A room's feeds and its document each have a vault, and share one outbox until both release it.
+ */
 export function holdOutbox(host: FeatureHost, id: string): { outbox: Outbox; release(): void } {
   const held = getHeldOutboxes(host)
   const entry = held.get(id) ?? { outbox: new Outbox(host, id), holds: 0 }
@@ -232,7 +234,9 @@ export class Outbox {
     void this.#notify(draft.feed).then(() => caller?.reject(error))
   }
 
-  /** Tells the call of `post()` and the post's feeds. If nobody listens, it is an uncaught error. */
+  /**
+   * Tells the call of `post()` and the post's feeds. If nobody listens, it is an uncaught error.
+   */
   async #report(pending: Pending, error: WaypostError): Promise<void> {
     const { key, caller, draft, post } = pending
     if (!this.pending.has(key)) {

@@ -2,8 +2,9 @@
 // socket, and files. This class hosts the machine (protocol/features/documents/sync-machine.ts): it
 // feeds it, does its jobs, and offers the calls that wait for its status.
 //
-// It never opens an entry of the log. Whoever wants that passes a *log reader*, which does those jobs.
-// A vault without one skips the log, so the edge sends it nothing that a writer has put there.
+// It never opens an entry of the log. Whoever wants that passes a *log reader*, which does those
+// jobs. A vault without one skips the log, so the edge sends it nothing that a writer has put
+// there.
 
 import { asLimitError, WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { lazy, orAborted, withDeadline } from '../../../../protocol/core/base/promises.ts'
@@ -43,7 +44,9 @@ const CLOSE_WAIT_MS = 9_000
 
 const FRAMES_FOR_MACHINE = ['page', 'denied', 'checkpointWanted', 'swept']
 
-/** The jobs that need the log. A change of the ACL does, because it may have to list its entries. */
+/**
+ * The jobs that need the log. A change of the ACL does, because it may have to list its entries.
+ */
 export type LogJobs = Pick<
   SyncJobs,
   'readContent' | 'forgetLog' | 'mergeEdits' | 'appendEdit' | 'startCheckpoint' | 'buildChange'

@@ -5,9 +5,9 @@
 // It never lets Yjs parse what others have written, because a malicious writer can make that take
 // minutes, and the backend serves every room. The caller of `read` does that (../documents.ts).
 //
-// Its vault connects, follows the ACL and asks for pages, as it does in a browser. We are its reader,
-// and keep the log's rows in memory. All keys are derived from the backend's identity and from the
-// ACL, so any step can be repeated after a crash.
+// Its vault connects, follows the ACL and asks for pages, as it does in a browser. We are its
+// reader, and keep the log's rows in memory. All keys are derived from the backend's identity and
+// from the ACL, so any step can be repeated after a crash.
 
 import { backoffMs } from '../../../../protocol/core/base/backoff.ts'
 import { hasErrorCode, WaypostError } from '../../../../protocol/core/base/errors.ts'
@@ -411,7 +411,9 @@ export class RoomLog {
 
   // ---- running calls ----------------------------------------------------------------------------
 
-  /** Runs the work between two pages, again and again while it throws a failure without a problem. */
+  /**
+   * Runs the work between two pages, again and again while it throws a failure without a problem.
+   */
   #call<Result>(what: string, work: Work<Result>): Promise<Result> {
     const vault = this.#vault
 

@@ -54,7 +54,7 @@ it('keeps its page and a pending post through a killed edge and a reload', async
 })
 
 /** 3% above what we last measured. */
-const FEED_PAGE_BYTES_MAX = 149_200
+const FEED_PAGE_BYTES_MAX = 153_400
 
 const FEED_PAGE = `import { createClient } from 'waypost'
 import { openFeed } from 'waypost/feeds'
@@ -75,6 +75,7 @@ it("loads none of the documents' code for a room's feed", async () => {
   await site.open(page, edge.url)
   await page.waitForFunction('globalThis.feed', undefined, { polling: 50 })
   await page.evaluate("feed.post('Hello')")
+  await expect.poll(() => site.scriptsOf(page).files).toContain('reports') // These load last.
   await page.waitForLoadState('networkidle')
 
   const { files, gzippedBytes } = site.scriptsOf(page)

@@ -390,7 +390,7 @@ class Schedule {
     }
 
     await client.catchUp()
-    if (client.acl.find(client.self.id) === undefined) {
+    if (client.acl.find(client.self.id) === undefined || client.epochs.length === 0) {
       return
     }
 

@@ -39,6 +39,7 @@ export { getEdges, getFeatureHost, getLinkTuning, meet } from '../../../../clien
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
 export { getClient } from '../../../../client/runtime/client.ts'
+export { getPeering } from '../../../../client/runtime/peering.ts'
 export { moveDocuments } from '../../../../client/startup/document-mover.ts'
 export {
   acceptKey,

@@ -10,8 +10,11 @@ import { MAIL_PER_SESSION, type Workplace } from './workplace.ts'
 
 /** Latencies have jitter, and logs are compacted on different days of the two months. */
 const TOLERANCE = 0.05
-/** Memory is the only cost that also varies between runs with the same seed. */
-const MEMORY_TOLERANCE = 0.1
+/**
+ * Memory also varies between runs with the same seed. And a month has so few openings that one more
+ * round trip in one of them adds 3%.
+ */
+const COARSE_TOLERANCES: Costs = { 'bytes of memory': 0.1, 'opening ms': 0.1 }
 
 const SESSIONS_PER_MONTH = 4
 /** A log has its checkpoint and two backups, and its entries repeat the document's deletions. */
@@ -45,7 +48,7 @@ export function compareMonths(early: Month, late: Month, workplaces: readonly Wo
 
   return Object.entries(late.costs).map(([name, cost]) => {
     const before = early.costs[name] ?? 0
-    const tolerance = name === 'bytes of memory' ? MEMORY_TOLERANCE : TOLERANCE
+    const tolerance = COARSE_TOLERANCES[name] ?? TOLERANCE
     const limit = Math.round(before * (1 + tolerance) + (allowances[name] ?? 0))
 
     return {
