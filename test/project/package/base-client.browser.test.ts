@@ -110,14 +110,14 @@ describe.each(Object.entries(ROLES))('%s', (role, { source, options, bytesMax })
     await expectGreeting(pages)
   })
 
-  it.skipIf(role === 'mail')(
-    'loads the rooms for its mesh, and links two pages directly',
-    async () => {
+  // Mail has no mesh.
+  if (role !== 'mail') {
+    it('loads the rooms for its mesh, and links two pages directly', async () => {
       const pages = await openPair((page) => site.open(page, openEdge.url, { mesh: true }))
       await expectGreeting(pages)
 
       const listPaths = () => pages[0].evaluate('waypost.status().links.map(({ via }) => via)')
       await expect.poll(listPaths, PATIENCE).toContain('direct')
-    },
-  )
+    })
+  }
 })
