@@ -212,9 +212,9 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
   const second = await LocalEdge.start({ vars: CLOSED })
   try {
     const [adaId, bobId, both] = [newUser('ada'), newUser('bob'), [edge.url, second.url]]
-    const idAtSecond = async () => {
+    const idAt = async (url: string) => {
       const token = await createToken(TOKEN_SECRET, { userId: bobId })
-      const visitor = await openClient(second.url, { token: () => token })
+      const visitor = await openClient(url, { token: () => token })
       return getUsers(visitor)
         .requireRecord(adaId)
         .then(
@@ -223,8 +223,9 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
         )
     }
 
+    // A client is ready as soon as one of its edges has accepted it.
     const old = await openUser(both, adaId, 1)
-    await expect.poll(idAtSecond).toBe(old.id)
+    await expect.poll(() => Promise.all(both.map(idAt))).toEqual([old.id, old.id])
     const ada = await openUser(edge.url, adaId, 2, { version: 2, replace: { identity: true } })
     await ada.close()
 
@@ -236,7 +237,7 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
 
     // A new device knows of the replacement only from the first edge.
     const phone = await openUser([second.url, edge.url], adaId, 3, { version: 2 })
-    await expect.poll(idAtSecond).toBe(phone.id)
+    await expect.poll(() => idAt(second.url)).toBe(phone.id)
   } finally {
     await second.stop()
   }
