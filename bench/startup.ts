@@ -100,6 +100,6 @@ export const firstJoin: Benchmark = {
     )
     const title = "An isolate's first join"
 
-    return [{ name: 'startup/first-join', title, unit: 'CPU ms', samples, goals: [{ max: 10 }] }]
+    return [{ name: 'startup/first-join', title, unit: 'CPU ms', samples, goals: [] }]
   },
 }

@@ -9,7 +9,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { subscribe } from 'node:diagnostics_channel'
 import type { ReadyWaypost } from '../client/index.ts'
-import { connect, type NodeOptions } from '../test/support/clients/relay-client.ts'
+import { connectByRelay, type NodeOptions } from '../test/support/clients/relay-client.ts'
 
 /**
  * The parts of undici's request that are used here:
@@ -57,7 +57,7 @@ export class Visitor {
 
   /** Connects a real client. Node has no WebRTC, so it uses the relay. */
   connect(port: number, options?: NodeOptions): Promise<ReadyWaypost> {
-    return this.does(() => connect(`http://127.0.0.1:${port}/edge`, options))
+    return this.does(() => connectByRelay(`http://127.0.0.1:${port}/edge`, options))
   }
 
   /** Opens a socket to a room on the bare server. */

@@ -31,14 +31,7 @@ const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
  * update them. The package's other dependencies are the client's. They cannot all be listed here,
  * because the bundled `ipns` needs another version of `multiformats`.
  */
-const LIBRARIES = [
-  '@valibot/to-json-schema',
-  'drizzle-orm',
-  'hono',
-  'jose',
-  'partyserver',
-  'valibot',
-]
+const LIBRARIES = ['drizzle-orm', 'hono', 'jose', 'partyserver', 'valibot']
 
 export const rootConfig = unstable_readConfig({ config: join(root, 'wrangler.toml') })
 const BINDINGS: readonly { name: string; class_name: string }[] =
@@ -88,8 +81,8 @@ enable${name}(${name})`
 
 const objectsSource = (part: string) => `
 import * as objectFeatures from 'part:${part}:${OBJECT_FEATURES}'
-import { EdgeObject } from './durable-objects/core/edge-object.ts'
-EdgeObject.features.push(...Object.values(objectFeatures))`
+import { deployment } from './durable-objects/core/deployment.ts'
+deployment.features.push(...Object.values(objectFeatures))`
 
 const featureSource = (name: string) => `${objectsSource(name)}
 ${classesOf(name)
@@ -120,7 +113,8 @@ ${DORMANT_CLASSES.map(dormantSource).join('\n')}`,
   worker: `export * from './${CLASSES}'
 import { edgeWith } from './workers/mounted-edge.ts'
 import * as features from './${WORKER_FEATURES}'
-export default edgeWith(features)()`,
+import { deployment } from './durable-objects/core/deployment.ts'
+export default edgeWith(features, deployment)()`,
 }
 
 const options = {

@@ -51,7 +51,7 @@ function generate(folder: string): void {
 
   const index = [
     '// Written by `npm run migrations`.\n',
-    `/// <reference path="${posix.relative(out, ROOT)}/sql.d.ts" />`,
+    `/// <reference path="${posix.relative(out, ROOT)}/text-modules.d.ts" />`,
     ...steps.map((file, step) => `import step${step} from './${basename(file)}'`),
     `\nexport const migrations = { name: '${name}', steps: [${steps.map((_, step) => `step${step}`)}] }`,
   ]

@@ -35,7 +35,8 @@ const ENTRY = `export * from './workers/index.ts'
 import * as features from './workers/features.ts'
 import { edgeWith } from './workers/mounted-edge.ts'
 import { withPages } from './scripts/start/worker.ts'
-export default withPages(edgeWith(features)())`
+import { deployment } from './durable-objects/core/deployment.ts'
+export default withPages(edgeWith(features, deployment)())`
 
 /** The rooms of the agreement guide and the seats example. The settings files can override them. */
 const GUIDE_VARS = { AGREEMENT_ROOMS: 'vote-*, board, seats-*', AGREEMENT_PASSWORD_ROOMS: 'club-*' }

@@ -1,7 +1,7 @@
 // The entry point `waypost/edge`, which mounts the edge in your own Worker. Its types avoid
 // Cloudflare's, so that they also compile in projects that use the DOM types.
 
-import { EdgeObject } from '../durable-objects/core/edge-object.ts'
+import { deployment } from '../durable-objects/core/deployment.ts'
 import type { Access, AccessRequest } from '../protocol/core/access/access.ts'
 // The build leaves the optional features out of this list, since each has its own entry point.
 import * as features from './features.ts'
@@ -64,5 +64,5 @@ export function edge<Env = unknown>(
     context: { waitUntil(promise: Promise<unknown>): void },
   ): Promise<Response>
 } {
-  return edgeWith(features, EdgeObject.features)({ ...options })
+  return edgeWith(features, deployment)({ ...options })
 }

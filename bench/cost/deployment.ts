@@ -31,6 +31,8 @@ export interface Setup {
   /** What is deployed. The default is an open edge. */
   readonly server?: 'tokens' | 'logins' | 'handler' | 'hook' | 'hook-with-expiry' | 'partyserver'
   readonly relayOnly?: boolean
+  /** By default, all objects share an isolate that outlives their hibernation. */
+  readonly isolatePerWake?: boolean
   /** By default, each user has an IP address of their own. */
   readonly sharesAddress?: boolean
 }
@@ -71,7 +73,8 @@ export class Deployment implements AsyncDisposable {
         IDENTITY_SECRET,
       }),
     }
-    const options = { cloud: true, vars, build: await buildServer(setup) }
+    const { isolatePerWake = false } = setup
+    const options = { cloud: { isolatePerWake }, vars, build: await buildServer(setup) }
 
     return new Deployment(await startMiniflareEdge(options, { tickMs: TICK_MS }), stage, setup)
   }

@@ -445,6 +445,13 @@ export const SCENARIOS = {
   chat: visit('A chat of two', chat),
   partyserver: visit('A chat of two on plain partyserver', chat, { server: 'partyserver' }),
   relayed: visit('A chat of two, relayed', chat, { relayOnly: true }),
+  'chat-cold': visit('A chat of two, in a new isolate at each wake', chat, {
+    isolatePerWake: true,
+  }),
+  'relayed-cold': visit('A chat of two, relayed, in a new isolate at each wake', chat, {
+    relayOnly: true,
+    isolatePerWake: true,
+  }),
   tokens: visit('A chat of two, with tokens', chat, { server: 'tokens' }),
   hook: visit('A chat of two, with a hook', chat, { server: 'hook' }),
   'hook-expiry': visit('A chat of two, with a hook that sets an expiry', chat, {

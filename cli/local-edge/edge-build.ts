@@ -45,6 +45,7 @@ export interface LaunchOptions extends EdgeOptions {
 const CLOUD_DEFAULTS: Required<CloudOptions> = {
   isolates: 3,
   requestsPerIsolate: 20,
+  isolatePerWake: false,
   latencyMs: 20,
   evictionsPerSecond: 0,
   seed: 1,
@@ -54,6 +55,7 @@ const CLOUD_DEFAULTS: Required<CloudOptions> = {
 const PLAIN_OPTIONS: Required<CloudOptions> = {
   isolates: 1,
   requestsPerIsolate: Number.MAX_SAFE_INTEGER,
+  isolatePerWake: false,
   latencyMs: 0,
   evictionsPerSecond: 0,
   seed: 1,

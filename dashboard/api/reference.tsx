@@ -85,12 +85,16 @@ function RouteDetails({ route, api }: { route: Route; api: Api }) {
       <dl>
         {Object.entries(route.responses).map(([status, response]) => {
           // The introduction shows the body that all errors have.
-          const body = Number(status) < 400 ? response : { description: response.description }
+          const body = '$ref' in response ? { description: findRefusal(response, api) } : response
           return <BodyRow key={status} label={status} body={body} api={api} />
         })}
       </dl>
     </details>
   )
+}
+
+function findRefusal({ $ref }: Pointer, api: Api): string {
+  return api.components.responses[$ref.replace('#/components/responses/', '')]?.description ?? ''
 }
 
 function BodyRow({ label, body, api }: { label: string; body: Body; api: Api }) {
@@ -136,6 +140,10 @@ interface Body {
   readonly content?: ByName<{ readonly schema?: Schema }>
 }
 
+interface Pointer {
+  readonly $ref: string
+}
+
 interface Parameter {
   readonly name: string
   readonly in: string
@@ -151,7 +159,8 @@ interface Operation {
   readonly security: readonly ByName<unknown>[]
   readonly parameters?: readonly Parameter[]
   readonly requestBody?: Body
-  readonly responses: ByName<Body>
+  /** Errors are references. */
+  readonly responses: ByName<Body | Pointer>
 }
 
 interface Api {
@@ -159,6 +168,7 @@ interface Api {
   readonly paths: ByName<ByName<Operation>>
   readonly components: {
     readonly schemas: ByName<Schema>
+    readonly responses: ByName<Body>
     readonly securitySchemes: ByName<{ readonly description: string }>
   }
 }

@@ -222,7 +222,7 @@ function DeploymentHistoryPanel({ points, stepMs }: DeploymentView) {
   const headlines = {
     [REQUESTS_TITLE]: `about ${describeTotal('requests')}`,
     [REFUSALS_TITLE]: describeTotal('refused'),
-    [SOCKETS_TITLE]: describeTotal('joins'),
+    [SOCKETS_TITLE]: `about ${describeTotal('joins')}`,
     [CLIENTS_TITLE]: `${count(points.at(-1)?.clients ?? 0)} now`,
   }
 

@@ -3,15 +3,11 @@
 // to it.
 
 import { DurableObject } from 'cloudflare:workers'
-import type { ObjectFeature, ObjectPart } from './feature.ts'
+import { deployment } from './deployment.ts'
+import type { ObjectPart } from './feature.ts'
 import { refuseNewerFormat } from './storage-format.ts'
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
-  /**
-   * The enabled features. They are added at startup by workers/index.ts, or by the entry points of
-   * `waypost/edge`.
-   */
-  static readonly features: ObjectFeature[] = []
   /** Each feature's part of this object, keyed by feature name. */
   readonly #parts = new Map<string, ObjectPart>()
 
@@ -19,7 +15,7 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     super(ctx, env)
     refuseNewerFormat(ctx.storage)
 
-    for (const { name, createPart } of EdgeObject.features) {
+    for (const { name, createPart } of deployment.features) {
       const objectClass = new.target
       const part = createPart?.(ctx, env, objectClass)
       if (part !== undefined) {

@@ -14,7 +14,7 @@ import {
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import { type ServiceEnv, serviceClient } from '../../protocol/core/edge/service-object.ts'
-import { EdgeObject } from './edge-object.ts'
+import { deployment } from './deployment.ts'
 import { logFailure } from './log-failure.ts'
 
 export interface MetricsEnv extends ServiceEnv, ReportSettings {}
@@ -65,7 +65,7 @@ export class MetricsReporter {
 
   /** `read` is called for each report, and returns the state at that moment. */
   constructor(env: MetricsEnv, source: SourceId, read: () => SourceState) {
-    const hasService = EdgeObject.features.some(({ services }) => services?.[METRICS_SERVICE])
+    const hasService = deployment.features.some(({ services }) => services?.[METRICS_SERVICE])
     this.everyMs = hasService ? reportEveryMs(env) : 0
     this.#send = (state, payer) =>
       serviceClient<SourceService>(env, METRICS_SERVICE).report(source, state, payer)

@@ -1,10 +1,11 @@
-// Gives an object's payments their clock and their log.
+// Gives an object's payments their clock, their log and the state of the disk.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { isDiskNearlyFull } from '../../protocol/core/edge/allowance/disk-state.ts'
 import { Payments } from '../../protocol/core/edge/allowance/payments.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { logFailure } from './log-failure.ts'
 
 export function createPayments(env: ServiceEnv): Payments {
-  return new Payments(env, { nowMs: () => Date.now(), withDeadline, logFailure })
+  return new Payments(env, { nowMs: () => Date.now(), withDeadline, logFailure, isDiskNearlyFull })
 }

@@ -9,11 +9,11 @@ import {
   CallLog,
   type Evidence,
   findFailureCause,
+  findObjectSubject,
   isAllowance,
-  type Part,
   type VerdictService,
 } from '../../protocol/core/edge/verdict.ts'
-import { EdgeObject } from './edge-object.ts'
+import { deployment } from './deployment.ts'
 import { logFailure } from './log-failure.ts'
 
 /** Anyone can cause refusals, so an isolate reports only one of each kind in this time. */
@@ -44,22 +44,30 @@ const isolateFailures = { log: new CallLog(), hasNews: false, reportedAtMs: 0 }
 /** Reports the errors with which one object has failed to handle its sockets' messages. */
 export class SocketFailures {
   readonly #env: ServiceEnv
-  readonly #subject: { readonly part: Part; readonly object: string }
+  readonly #name: string
+  readonly #getClassName: () => string
 
-  constructor(ctx: DurableObjectState, env: ServiceEnv, part: Part) {
+  /** A base class creates this before its subclass has set the name of the class. */
+  constructor(ctx: DurableObjectState, env: ServiceEnv, getClassName: () => string) {
     this.#env = env
-    this.#subject = { part, object: ctx.id.name ?? '' }
+    this.#name = ctx.id.name ?? ''
+    this.#getClassName = getClassName
     this.#reportIfDue()
   }
 
-  /** Runs the handler of a message. If that throws, we report the error and pass it on. */
-  watch<Result>(sender: StoredPayer, handle: () => Result): Result {
-    try {
-      return handle()
-    } catch (error) {
+  /** Runs the handler of a message. If that fails, we report the error and pass it on. */
+  watch(sender: StoredPayer, handle: () => Promise<void> | void): Promise<void> | void {
+    const reportAndThrow = (error: unknown) => {
       this.note(sender, error)
       this.#reportIfDue()
       throw error
+    }
+
+    try {
+      const handling = handle()
+      return handling instanceof Promise ? handling.catch(reportAndThrow) : undefined
+    } catch (error) {
+      reportAndThrow(error)
     }
   }
 
@@ -83,7 +91,8 @@ export class SocketFailures {
       sinceMs: atMs,
     } as const
 
-    isolateFailures.log.record({ ...this.#subject, method: 'webSocketMessage', atMs, failure })
+    const subject = findObjectSubject(this.#getClassName(), this.#name)
+    isolateFailures.log.record({ ...subject, method: 'webSocketMessage', atMs, failure })
     isolateFailures.hasNews = true
   }
 
@@ -97,7 +106,7 @@ export class SocketFailures {
 }
 
 async function send(env: ServiceEnv, evidence: Evidence): Promise<void> {
-  if (!EdgeObject.features.some(({ services }) => services?.[METRICS_SERVICE])) {
+  if (!deployment.features.some(({ services }) => services?.[METRICS_SERVICE])) {
     return
   }
 

@@ -8,6 +8,7 @@ import type { PassSecretService } from '../../protocol/core/admission/pass-secre
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'
+import { deployment } from './deployment.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
 import { StoredLedger } from './stored-ledger.ts'
@@ -77,7 +78,7 @@ export class ServiceObject extends EdgeObject<unknown> {
     }
 
     const { service, name } = parseServiceObjectName(this.ctx.id.name ?? '')
-    const provider = [CORE, ...EdgeObject.features].find(({ services }) => services?.[service])
+    const provider = [CORE, ...deployment.features].find(({ services }) => services?.[service])
     const Service = provider?.services?.[service]
     if (Service === undefined) {
       throw new TypeError(`no enabled feature has the service '${service}'`)

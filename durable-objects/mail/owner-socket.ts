@@ -26,7 +26,6 @@ import {
 import { renewedPassFrame } from '../core/pass-renewal.ts'
 import { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { Upgrade } from '../core/sockets/upgrade.ts'
-import { sendTo } from '../core/sockets/websocket.ts'
 import type { MailboxContext } from './context.ts'
 
 /**
@@ -85,7 +84,8 @@ export class OwnerSocket {
   /** A silent socket counts as offline. When a phone freezes a page, its socket stops pinging. */
   get isOffline(): boolean {
     const [socket] = this.sockets.all.keys()
-    return socket === undefined || this.sockets.isSilent(socket, Date.now())
+    const isReachable = socket !== undefined && this.sockets.hasAccess(socket)
+    return !isReachable || this.sockets.isSilent(socket, Date.now())
   }
 
   /** Accepts the owner's socket. The machine fills in its state later. */
@@ -123,18 +123,14 @@ export class OwnerSocket {
 
   /** No backpressure is needed here, because the flow control window bounds the unread bytes. */
   send(frames: readonly Uint8Array[]): void {
-    this.sockets.closeExpired()
-
     for (const message of packMessages(frames)) {
       for (const socket of this.sockets.all.keys()) {
-        sendTo(socket, message)
+        this.sockets.send(socket, message)
       }
     }
   }
 
   receive(socket: WebSocket, message: ArrayBuffer | string): void {
-    this.sockets.closeExpired()
-
     const isStillOpen = this.sockets.getState(socket) !== undefined
     if (!isStillOpen) {
       return
@@ -166,7 +162,7 @@ export class OwnerSocket {
             this.sockets.bans.noteDropped(socket, code)
           }
 
-          sendTo(socket, encode({ kind: 'refusal', code, refusedType, retryAfterMs: 0 }))
+          this.sockets.send(socket, encode({ kind: 'refusal', code, refusedType, retryAfterMs: 0 }))
         }
     }
   }
@@ -197,7 +193,7 @@ export class OwnerSocket {
     const { env, name } = this.#mailbox
     const frame = name && (await renewedPassFrame(env, this.sockets, name.ownerId))
     if (frame !== undefined) {
-      sendTo(socket, frame)
+      this.sockets.send(socket, frame)
     }
   }
 }

@@ -17,6 +17,7 @@ import {
   type MailRefusal,
   type PutRequest,
 } from '../../protocol/mail/put-request.ts'
+import { deployment } from '../core/deployment.ts'
 import { subtle } from '../core/native-suite.ts'
 import type { MailboxContext } from './context.ts'
 
@@ -103,7 +104,10 @@ export class SenderAccess {
     }
 
     // A user may also come back as a guest with our access key, so guests cannot have it all.
-    return { sender, source: isClosedEdge(this.#mailbox.env) ? GUEST_SOURCE : undefined }
+    return {
+      sender,
+      source: isClosedEdge(this.#mailbox.env, deployment) ? GUEST_SOURCE : undefined,
+    }
   }
 }
 

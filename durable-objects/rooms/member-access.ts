@@ -136,7 +136,8 @@ export class MemberAccess {
 
   /** The ban policy judges a member's message by the effects that it has had. */
   reportConduct(member: Member, effects: readonly RoomEffect[]): void {
-    const { policy } = this.#connections.sockets.bans
+    const { bans } = this.#connections.sockets
+    const { policy } = bans
 
     for (const effect of effects) {
       // A frame that we cannot decode may come from a page that is newer than this edge.
@@ -152,8 +153,9 @@ export class MemberAccess {
     const isActive = effects.some(
       ({ kind }) => kind === 'send' || kind === 'sendAll' || kind === 'drop',
     )
-    if (isActive) {
-      policy.onPeerActive(member.peer)
+    const connection = isActive ? this.#connections.connectionOf(member) : undefined
+    if (connection !== undefined) {
+      bans.noteActive(connection.socket)
     }
   }
 }

@@ -6,7 +6,7 @@ import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-messag
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import type { RoomEffect } from '../../protocol/rooms/server/host-interface.ts'
 import type { Member } from '../../protocol/rooms/server/member.ts'
-import { EdgeObject } from '../core/edge-object.ts'
+import { deployment } from '../core/deployment.ts'
 import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 import type { SocketRequest } from '../core/sockets/upgrade.ts'
 import type { Connections } from './connections.ts'
@@ -42,7 +42,7 @@ export class RoomObservers {
       saveNote: (member, note) => connections.saveNote(member, note),
     }
 
-    for (const feature of EdgeObject.features) {
+    for (const feature of deployment.features) {
       const observer = feature.observeRoom?.(room)
       if (observer !== undefined) {
         this.#byFeature.set(feature.name, observer)

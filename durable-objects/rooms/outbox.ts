@@ -2,7 +2,6 @@
 // WebSocket message, and the number of bytes that the member has not acknowledged yet.
 
 import { packMessages } from '../../protocol/core/wire/batch.ts'
-import { sendTo } from '../core/sockets/websocket.ts'
 
 /** Most members receive the same broadcast frames, so we remember the last result of packing. */
 export class PackCache {
@@ -28,12 +27,12 @@ export class PackCache {
 }
 
 export class MemberOutbox {
-  readonly #socket: WebSocket
+  readonly #send: (message: Uint8Array) => void
   #queue: Uint8Array[] = []
   #unreadBytes = 0
 
-  constructor(socket: WebSocket) {
-    this.#socket = socket
+  constructor(send: (message: Uint8Array) => void) {
+    this.#send = send
   }
 
   get queuedFrames(): number {
@@ -63,7 +62,7 @@ export class MemberOutbox {
 
     // Fast path: most members are sent one frame, which needs no packing and no new queue.
     if (this.#queue.length === 1) {
-      sendTo(this.#socket, this.#queue.pop() as Uint8Array)
+      this.#send(this.#queue.pop() as Uint8Array)
       return 1
     }
 
@@ -72,7 +71,7 @@ export class MemberOutbox {
 
     const messages = cache.pack(frames)
     for (const message of messages) {
-      sendTo(this.#socket, message)
+      this.#send(message)
     }
 
     return messages.length

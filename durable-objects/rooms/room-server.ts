@@ -1,6 +1,7 @@
 // PartyKit's `Server`, adapted to a room that anyone may open. It accepts the room's sockets, keeps
-// their state across hibernation, and dispatches their events to `onJoin`, `onMessage` and
-// `onClose`. It is to a room what ../core/sockets/socket-object.ts is to the other objects.
+// their state across hibernation, and passes their events to `onJoin` and `onRelay`. It is to
+// a room what ../core/sockets/socket-object.ts is to the other objects: every event of a socket
+// enters here, so this is where ended leases are closed and failures are reported.
 //
 // The workarounds here are for partyserver 0.5.10, and the tests of the signaling room check them.
 
@@ -8,11 +9,13 @@ import { type Connection, type ConnectionContext, Server } from 'partyserver'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { RevokedUser } from '../../protocol/core/access/revocation.ts'
 import { fromBase64url } from '../../protocol/core/base/formats/encoding.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
 import { type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { JOIN_HEADER } from '../../protocol/rooms/upgrade-headers.ts'
 import { type TimedAnswer, timeCall } from '../core/edge-object.ts'
 import type { Refusal } from '../core/feature.ts'
+import { SocketFailures } from '../core/report-failure.ts'
 import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import { encodeTags, PlatformStore, type Tags } from '../core/sockets/socket-store.ts'
 import type { SocketSettings } from '../core/sockets/sockets.ts'
@@ -36,12 +39,13 @@ interface PendingSocket {
   connection?: Connection
 }
 
-export abstract class RoomServer<Settings extends SocketSettings> extends Server<
+export abstract class RoomServer<Settings extends SocketSettings & ServiceEnv> extends Server<
   Settings & Cloudflare.Env
 > {
   static override options = { hibernate: true }
   protected abstract readonly sockets: LeasedSockets<MemberConnection>
   protected readonly socketStore: PlatformStore = new ConnectionStore(this.ctx, this)
+  readonly #failures = new SocketFailures(this.ctx, this.env, () => 'SignalingRoom')
   readonly #pending = new WeakMap<Request, PendingSocket>()
 
   constructor(ctx: DurableObjectState, env: Settings & Cloudflare.Env) {
@@ -58,6 +62,10 @@ export abstract class RoomServer<Settings extends SocketSettings> extends Server
 
   /** Called unless the peer is banned. */
   protected abstract onJoin(join: JoinFrame, request: SocketRequest): Promise<Response>
+
+  protected abstract onRelay(from: MemberConnection, message: ArrayBuffer | string): void
+
+  protected abstract onTimeout(): Promise<void>
 
   /** Responds to a client that is turned away before its socket is accepted. */
   protected abstract refuse(request: SocketRequest, refusal: Refusal): Response
@@ -112,6 +120,24 @@ export abstract class RoomServer<Settings extends SocketSettings> extends Server
     return this.#pending.get(request) as PendingSocket
   }
 
+  override onMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> | void {
+    return this.#failures.watch(this.sockets.tagsOf(socket), () => {
+      this.sockets.closeExpired()
+
+      const connection = this.sockets.getState(socket)
+      return connection && this.onRelay(connection, message)
+    })
+  }
+
+  override onClose(socket: WebSocket, code: number, reason: string): void {
+    this.sockets.handleClose(socket, code, reason)
+  }
+
+  override onAlarm(): Promise<void> {
+    this.sockets.closeExpired()
+    return this.onTimeout()
+  }
+
   /** partyserver ignores the error of a lost connection, but the other members must learn of it. */
   override webSocketError(socket: WebSocket): Promise<void> {
     return this.webSocketClose(socket, CLOSE_ABNORMAL, '', false)
@@ -137,7 +163,6 @@ export abstract class RoomServer<Settings extends SocketSettings> extends Server
 
   /** Called when a peer that has joined here is banned. Resolves to false if it has failed. */
   refreshBans(): Promise<boolean> {
-    this.sockets.closeExpired()
     return this.sockets.bans.policy.refresh()
   }
 }

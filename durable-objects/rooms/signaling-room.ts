@@ -16,10 +16,9 @@ import { RoomMachine } from '../../protocol/rooms/server/machine.ts'
 import type { Endpoint, Member } from '../../protocol/rooms/server/member.ts'
 import { lastActivityMs } from '../../protocol/rooms/server/roster.ts'
 import type { Refusal } from '../core/feature.ts'
-import { SocketFailures } from '../core/report-failure.ts'
 import type { Closure, SocketSettings } from '../core/sockets/sockets.ts'
 import type { SocketRequest } from '../core/sockets/upgrade.ts'
-import { Connections } from './connections.ts'
+import { type Connection, Connections } from './connections.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import { MemberAccess } from './member-access.ts'
 import { RoomObservers } from './observers.ts'
@@ -31,8 +30,6 @@ interface RoomEnv extends RoomSettings, PassSecrets, SocketSettings {}
 const NO_USER_JSON = '{}'
 
 export class SignalingRoom extends RoomServer<RoomEnv> {
-  readonly #failures = new SocketFailures(this.ctx, this.env, 'rooms')
-
   /** Pairs each member with its socket, and restores both after hibernation. */
   readonly #connections: Connections = new Connections(this.ctx, this.env, this.socketStore, {
     beforeClose: ({ member }, closure) => this.#leave(member, closure),
@@ -122,19 +119,8 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
 
   // ---- relay ------------------------------------------------------------------------------------
 
-  override onMessage(socket: WebSocket, message: ArrayBuffer | string): void {
-    this.#failures.watch(this.sockets.tagsOf(socket), () => this.#relay(socket, message))
-  }
-
   /** The machine finds the recipients, and answers with the effects `send` and `sendAll`. */
-  #relay(socket: WebSocket, message: ArrayBuffer | string): void {
-    this.sockets.closeExpired()
-
-    const connection = this.sockets.getState(socket)
-    if (connection === undefined) {
-      return
-    }
-
+  protected onRelay(connection: Connection, message: ArrayBuffer | string): void {
     if (typeof message === 'string') {
       return this.#dispatch({ kind: 'text', from: connection.member, length: message.length })
     }
@@ -143,11 +129,6 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
   }
 
   // ---- leave ------------------------------------------------------------------------------------
-
-  override onClose(socket: WebSocket, code: number, reason: string): void {
-    this.sockets.closeExpired()
-    this.sockets.handleClose(socket, code, reason)
-  }
 
   /**
    * `sockets` calls this when a client has closed its socket, or with a `refusal` when we close it,
@@ -164,13 +145,11 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
 
   /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
   revoke(endpoint: Endpoint): void {
-    this.sockets.closeExpired()
     this.#dispatch({ kind: 'reconnectRefused', endpoint })
   }
 
   /** Times out the members that have lost their socket, and have not come back. */
-  override async onAlarm(): Promise<void> {
-    this.sockets.closeExpired()
+  protected async onTimeout(): Promise<void> {
     this.#dispatch({ kind: 'alarm' })
 
     await this.#connections.rows.clearIfEmpty()
@@ -280,11 +259,12 @@ export class SignalingRoom extends RoomServer<RoomEnv> {
 
   /** Lists the members that have a live socket, oldest first, each with its user as JSON. */
   listConnected(): { readonly peer: Uint8Array; readonly user: string }[] {
-    this.sockets.closeExpired()
     const connections = this.#connections
     const silentBeforeMs = Date.now() - roomConfig(this.env).presenceTimeoutMs
 
-    return [...connections.all()]
+    return [...connections.bySocket.values()]
+      .filter(({ socket }) => this.sockets.hasAccess(socket))
+      .map(({ member }) => member)
       .filter((member) => lastActivityMs(connections, member) >= silentBeforeMs)
       .sort((one, other) => one.changedAtMs - other.changedAtMs)
       .map((member) => ({

@@ -46,7 +46,7 @@ function share(file: File) {
 
 files.on('file', (offer, { from }) => {
   const card = showFile(offer)
-  showTransfer(card, offer, 'from', from, async (options) => {
+  void showTransfer(card, offer, 'from', from, async (options) => {
     const file = await receive(offer, options)
     const href = URL.createObjectURL(file)
     $('.row', card).append(

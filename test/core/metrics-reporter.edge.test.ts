@@ -1,18 +1,18 @@
 // Tests when an object's state is sent to the metrics service.
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { EdgeObject } from '../../durable-objects/core/edge-object.ts'
+import { deployment } from '../../durable-objects/core/deployment.ts'
 import { type MetricsEnv, MetricsReporter } from '../../durable-objects/core/metrics-reporter.ts'
 import type { SourceId } from '../../protocol/core/edge/metrics.ts'
 
 beforeEach(() => {
-  EdgeObject.features.push({ name: 'test', services: { metrics: Object } })
+  deployment.features.push({ name: 'test', services: { metrics: Object } })
   vi.useFakeTimers()
   vi.stubGlobal('scheduler', { wait: (ms: number) => new Promise((end) => setTimeout(end, ms)) })
 })
 
 afterEach(() => {
-  EdgeObject.features.pop()
+  deployment.features.pop()
   vi.useRealTimers()
   vi.unstubAllGlobals()
 })

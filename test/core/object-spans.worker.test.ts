@@ -4,6 +4,7 @@ import { afterEach, expect, it, vi } from 'vitest'
 import { logFailure } from '../../durable-objects/core/log-failure.ts'
 import { exportSpans, tracedFetch } from '../../durable-objects/core/tracing.ts'
 import { LOG_LINES_BURST, TRACE_HEADER } from '../../protocol/core/edge/trace.ts'
+import { freezeClock } from '../support/time/frozen-clock.ts'
 
 const OTLP_ERROR = '"code":2'
 
@@ -55,14 +56,14 @@ it('limits the log while the collector is down, without hiding other failures', 
 
   // An hour from now, the earlier tests no longer count against the limit.
   const startMs = Date.now() + 3_600_000
-  const now = vi.spyOn(Date, 'now').mockReturnValue(startMs)
+  const now = freezeClock(startMs)
   await Promise.all(Array.from({ length: LOG_LINES_BURST + 7 }, exportOnce))
   expect(warn).toHaveBeenCalledTimes(LOG_LINES_BURST)
 
   logFailure('something else failed', 'its cause')
   expect(warn).toHaveBeenLastCalledWith('something else failed: its cause')
 
-  now.mockReturnValue(startMs + 1_000)
+  now.set(startMs + 1_000)
   await exportOnce()
   expect(warn).toHaveBeenLastCalledWith(expect.stringContaining('7 more were not logged'))
 

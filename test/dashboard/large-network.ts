@@ -78,7 +78,7 @@ export class LargeNetwork {
   #answer(url: string, response: ServerResponse): void {
     const { pathname } = new URL(url, this.url)
     if (!pathname.startsWith('/network/') && pathname !== '/health') {
-      serveFile(pathname, response)
+      void serveFile(pathname, response)
       return
     }
 

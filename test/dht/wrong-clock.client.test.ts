@@ -2,11 +2,11 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { LocalEdge } from '../support/servers/local-edge.ts'
+import { shiftClock } from '../support/time/frozen-clock.ts'
 import { openPeer } from './clients.ts'
 
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
-const realNow = Date.now
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -15,15 +15,13 @@ beforeAll(async () => {
 afterAll(() => edge?.stop())
 afterEach(() => void vi.restoreAllMocks())
 
-const setClockAhead = (ms: number) => vi.spyOn(Date, 'now').mockImplementation(() => realNow() + ms)
-
 it.each([1, -1])(
   'names and providers work on a device whose date is off by %i day',
   async (days) => {
-    setClockAhead(days * DAY_MS)
+    shiftClock(days * DAY_MS)
     const [ada, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
     const { expiresAt } = await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
-    expect(Math.abs(expiresAt - realNow() - HOUR_MS)).toBeLessThan(HOUR_MS / 10)
+    expect(Math.abs(expiresAt - (Date.now() - days * DAY_MS) - HOUR_MS)).toBeLessThan(HOUR_MS / 10)
     expect(await bob.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'here' })
     await ada.dht.register(`hosts ${days}`, { ttlMs: HOUR_MS })
     expect(await bob.dht.discover(`hosts ${days}`)).toMatchObject([{ peer: ada.id }])
@@ -33,7 +31,7 @@ it.each([1, -1])(
 it.each([1, -1])('names keep working when the date is changed by %i day', async (days) => {
   const ada = await openPeer(edge.url)
   await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
-  setClockAhead(days * DAY_MS)
+  shiftClock(days * DAY_MS)
   await ada.dht.publish('home', 'there', { ttlMs: HOUR_MS })
   expect(await ada.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'there' })
 })
@@ -47,11 +45,11 @@ it.each([
     const ada = await openPeer(edge.url)
     await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
     await ada.waypost.close()
-    setClockAhead(days * DAY_MS)
+    shiftClock(days * DAY_MS)
     const bob = await openPeer(edge.url)
     await expect(bob.dht.publish('home', 'there', { ttlMs: HOUR_MS })).rejects.toThrow(problem)
     await expect(bob.dht.resolve(ada.id, 'home')).rejects.toThrow(problem)
-    setClockAhead(0)
+    shiftClock(0)
     expect(await bob.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'here' })
   },
 )

@@ -2,9 +2,9 @@
 // halfway.
 
 import { hash } from 'node:crypto'
-import { connect } from '../support/clients/node-client.ts'
+import { connectInNode } from '../support/clients/node-client.ts'
 
-const waypost = await connect(process.argv[2]!, { webrtc: false })
+const waypost = await connectInNode(process.argv[2]!, { webrtc: false })
 const room = await waypost.room('room').ready
 room.channel('chat').on('file', async (offer) => {
   const file = await offer.accept()

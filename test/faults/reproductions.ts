@@ -17,8 +17,8 @@ import {
   WaypostError,
 } from '../../client/index.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
-import { connect as connectInNode } from '../support/clients/node-client.ts'
-import { connect as connectByRelay } from '../support/clients/relay-client.ts'
+import { connectInNode } from '../support/clients/node-client.ts'
+import { connectByRelay } from '../support/clients/relay-client.ts'
 import { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import type { Actor } from './clients/actor.ts'
 import type { Activity } from './clients/workload.ts'

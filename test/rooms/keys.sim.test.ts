@@ -14,7 +14,8 @@ const [SMALL, LARGE] = ROOM_SIZES as [number, number]
 
 let team: Team
 beforeEach(async () => {
-  team = await startTeam({ vars: { ADMIN_TOKEN } })
+  // A ban finds the members of these rooms through the metrics.
+  team = await startTeam({ vars: { ADMIN_TOKEN, REPORT_EVERY_MS: 300_000 } })
 })
 
 const say = (member: Member, text: string) => member.tab.run(() => member.chat.send(text))

@@ -13,13 +13,12 @@ import {
   PARTS,
   type Verdict,
 } from '../../protocol/core/edge/verdict.ts'
-import { refuseUnlessAdmin } from '../core/access/admin-token.ts'
+import { ADMIN_ERRORS, refuseUnlessAdmin } from '../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../core/feature.ts'
 import { counters, ensureIsolateStarted } from '../core/metrics/counters.ts'
 import { type Json, route } from '../core/route.ts'
 import * as s from '../core/schema.ts'
 import { shedder } from '../rate-limit/load-shedding.ts'
-import { ADMIN_ERRORS } from './openapi.ts'
 
 const SHEDDING_REASONS = {
   'in-flight': 'too many requests are in flight',
@@ -42,7 +41,6 @@ export const PARTS_SCHEMA = s.described(
 
 export function healthRoute(features: readonly EdgeFeature[]): Route {
   const classes: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
-  const probeSchemas = v.entriesFromList(Object.values(classes), PROBE_SCHEMA)
   const bodySchema = s.titled('Health', {
     status: v.picklist([...EDGE_STATUSES, 'overloaded']),
     reason: s.described('The cause, if the status is not `ok`', v.optional(v.string())),
@@ -54,8 +52,8 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     version: v.string(),
     uptimeMs: s.described('The uptime of this isolate', s.ms),
     objects: s.described(
-      'Included only for requests with the admin token',
-      v.optional(v.object(probeSchemas)),
+      'The probe of each class. Included only for requests with the admin token',
+      v.optional(v.record(v.string(), PROBE_SCHEMA)),
     ),
   })
 

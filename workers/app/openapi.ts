@@ -1,8 +1,11 @@
-// Generates /openapi.json from the route declarations of all features.
+// Generates the OpenAPI document from the route declarations of all features. That takes six times
+// the CPU time that the Free plan gives a request, so the Worker never runs this file.
+// `npm run reference` writes the result to openapi.txt, which openapi-route.ts serves.
 
 import { toJsonSchema } from '@valibot/to-json-schema'
 import * as v from 'valibot'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { ADMIN_ERRORS } from '../core/access/admin-token.ts'
 import type { EdgeFeature, Route } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 
@@ -33,11 +36,6 @@ const COMMON_ERRORS: ErrorCodes = {
   503: ['unavailable', 'overloaded'],
 }
 const SERVER_AUTH_ERRORS: ErrorCodes = { 401: ['not-allowed'], 403: ['not-allowed'] }
-export const ADMIN_ERRORS: ErrorCodes = {
-  401: ['admin-missing'],
-  403: ['admin-wrong'],
-  501: ['admin-off'],
-}
 const PASS_ERRORS: ErrorCodes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
   403: ['pass-foreign', 'blacklisted', 'not-allowed', 'token-expired'],
@@ -93,6 +91,7 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
 
   const publishedPaths = strict ? paths : mapObjects(paths, allowExtraFields)
   const { pathsWithReferences, schemas } = extractTitledSchemas(publishedPaths)
+  const responses = strict ? {} : extractRefusals(pathsWithReferences as Paths)
 
   return {
     openapi: '3.1.0',
@@ -105,8 +104,14 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     servers: [{ url: '/', description: 'This edge' }],
     tags: features.map(({ name }) => ({ name })),
     paths: pathsWithReferences,
-    components: { schemas, securitySchemes: SECURITY },
+    components: { schemas, responses, securitySchemes: SECURITY },
   }
+}
+
+/** Returns the text of openapi.txt: compact JSON, with a line for each operation and schema. */
+export function formatOpenApi(features: readonly EdgeFeature[]): string {
+  const text = JSON.stringify(openApiDocument(features))
+  return `${text.replace(/"(?:\/[^"]*|[A-Z]\w+)":\{"(?:get|put|post|delete|type|description)":/g, '\n$&')}\n`
 }
 
 /** Copies a JSON value, and passes each object in it through `transform`, innermost first. */
@@ -145,6 +150,32 @@ function extractTitledSchemas(paths: unknown) {
   })
 
   return { pathsWithReferences, schemas }
+}
+
+type Paths = Record<string, Record<string, { readonly responses: Record<string, Json> }>>
+
+/**
+ * Collects the distinct error responses, and leaves a reference in the place of each. Most routes
+ * have the same ones, which would otherwise make up most of the document.
+ */
+function extractRefusals(paths: Paths): Json {
+  const refusals: Record<string, Json> = {}
+  const namesByText = new Map<string, string>()
+
+  for (const { responses } of Object.values(paths).flatMap((path) => Object.values(path))) {
+    for (const [status, response] of Object.entries(responses)) {
+      if (Number(status) >= 400) {
+        const text = JSON.stringify(response)
+        const name = namesByText.get(text) ?? `E${namesByText.size + 1}`
+        namesByText.set(text, name)
+
+        refusals[name] = response
+        responses[status] = { $ref: `#/components/responses/${name}` }
+      }
+    }
+  }
+
+  return refusals
 }
 
 function describeOperation(methodAndPath: string, tag: string, route: Route): Json {

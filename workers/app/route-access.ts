@@ -11,7 +11,6 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts'
 import type { Pass } from '../../protocol/core/admission/pass.ts'
 import { PASS_HEADERS } from '../../protocol/core/admission/pass-request.ts'
-import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import {
   type AuthenticatedPeer,
@@ -23,6 +22,7 @@ import {
   accessMode,
   Denial,
   decideAccess,
+  getSettingsHash,
   issueLease,
   UNEXPECTED_TOKEN,
 } from '../core/access/authorization.ts'
@@ -318,7 +318,7 @@ async function describeClient(
   access: Access | undefined,
 ): Promise<AdmittedCaller> {
   return {
-    settingsHash: hashAdmissionSettings(c.env),
+    settingsHash: getSettingsHash(c),
     untilMs: access && socketExpiryMs(access),
     // `findRevocation` has set this if the user's token can be revoked later.
     tokenInfo: c.get('tokenInfo'),

@@ -4,6 +4,7 @@
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Cost } from '../../protocol/core/edge/allowance/account.ts'
+import { isDiskNearlyFull } from '../../protocol/core/edge/allowance/disk-state.ts'
 import {
   PAYER_ACCOUNTS,
   type Payer,
@@ -22,6 +23,7 @@ const ACCOUNTS_PER_RANGE = 8
 const host: PaymentsHost = {
   nowMs: () => Date.now(),
   withDeadline,
+  isDiskNearlyFull,
   logFailure: (problem, error) => logFailure(problem)(error),
 }
 

@@ -6,10 +6,10 @@ import * as v from 'valibot'
 import type { CompatObject } from '../../durable-objects/core/compat/compat-object.ts'
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { OBJECT_FULL_STATUS, setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { COMPAT_BINDING, compatObjectName } from '../../protocol/core/edge/compat/object-name.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { getSettingsHash } from './access/authorization.ts'
 import { addressTag } from './client-address.ts'
 import type {
   AccessRule,
@@ -84,7 +84,7 @@ export async function socketRequest(
   const url = new URL(c.req.url)
   setSocketCaller(url, {
     // A hash of the settings under which we have admitted the client.
-    settingsHash: hashAdmissionSettings(c.env),
+    settingsHash: getSettingsHash(c),
     address: await addressTag(c.req.raw, c.env),
     payer: await getPayer(c),
     peer: toBase64url(c.get('pass').subject),

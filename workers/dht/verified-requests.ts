@@ -54,8 +54,8 @@ export async function readThroughCaches(c: EdgeContext, request: GetRequest): Pr
   // Only a request that explicitly asks for a value can use the data centre's cache. For any other
   // request a signed record would take precedence, and signed records are never stored in that
   // cache.
-  const cached =
-    request.of === 'value' ? await readCachedValue(network, request.key, nowMs) : undefined
+  const cacheUrl = valueCacheUrl(c.req.url, network, request.key)
+  const cached = request.of === 'value' ? await readCachedValue(cacheUrl, nowMs) : undefined
   if (cached !== undefined) {
     recentRecords.set(cacheKey, cached, Date.now())
     return cached
@@ -68,7 +68,7 @@ export async function readThroughCaches(c: EdgeContext, request: GetRequest): Pr
 
   recentRecords.set(cacheKey, answer, Date.now())
 
-  const caching = cacheIfValue(network, request.key, answer, Date.now())
+  const caching = cacheIfValue(cacheUrl, answer, Date.now())
   if (caching !== undefined) {
     c.executionCtx.waitUntil(caching)
   }
@@ -186,24 +186,21 @@ const EXPIRES_AT_HEADER = 'X-Expires-At'
  */
 let bypassUntilMs = 0
 
-/**
- * Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses.
- */
-export function valueCacheUrl(network: string, key: Key): string {
-  return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
+/** The zone serves its visitors from the default cache, where they would skip the access check. */
+export const VALUE_CACHE = 'waypost-dht'
+
+/** A URL with a foreign host would make Cloudflare look that host up in the DNS. */
+export function valueCacheUrl(requestUrl: string, network: string, key: Key): URL {
+  return new URL(`/v1/dht/cached/${network}/${toBase64url(key)}`, requestUrl)
 }
 
-async function readCachedValue(
-  network: string,
-  key: Key,
-  nowMs: number,
-): Promise<CacheableRecord | undefined> {
+async function readCachedValue(url: URL, nowMs: number): Promise<CacheableRecord | undefined> {
   if (nowMs < bypassUntilMs) {
     return undefined
   }
 
   try {
-    const response = await caches.default.match(valueCacheUrl(network, key))
+    const response = await (await caches.open(VALUE_CACHE)).match(url)
     if (response === undefined) {
       return undefined
     }
@@ -225,8 +222,7 @@ async function readCachedValue(
  * values that are about to expire.
  */
 export function cacheIfValue(
-  network: string,
-  key: Key,
+  url: URL,
   record: CacheableRecord,
   nowMs: number,
 ): Promise<void> | undefined {
@@ -244,8 +240,9 @@ export function cacheIfValue(
   }
   const response = new Response(record.bytes.slice(), { headers })
 
-  return caches.default
-    .put(valueCacheUrl(network, key), response)
+  return caches
+    .open(VALUE_CACHE)
+    .then((cache) => cache.put(url, response))
     .catch((error) => bypassAfterError(error, nowMs))
 }
 

@@ -5,7 +5,6 @@
 
 import type { EdgeObject } from '../../durable-objects/core/edge-object.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
-import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/allowance/quota.ts'
 import {
   type BreakerPermit,
@@ -25,10 +24,9 @@ import { TRACE_HEADER } from '../../protocol/core/edge/trace.ts'
 import {
   type FailureCause,
   findFailureCause,
-  type Outcome,
-  type Part,
+  findObjectSubject,
+  type Subject,
 } from '../../protocol/core/edge/verdict.ts'
-import { getAddressOrPrefix, splitSubnet } from '../core/client-address.ts'
 import type { Env, Namespace, Stub } from '../core/feature.ts'
 import {
   countCall,
@@ -37,6 +35,7 @@ import {
   resetCounters,
   startCallSeries,
 } from '../core/metrics/counters.ts'
+import { createOutcome, identifyCaller } from '../core/metrics/evidence.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import type { RequestMeter, TracedCall } from '../core/metrics/request-meter.ts'
 import { isUpgrade, Unavailable } from '../core/refusal.ts'
@@ -47,6 +46,8 @@ interface Caller {
   readonly meter: RequestMeter
   /** True for the fake join at startup (warm-up.ts), when no timer may be set. */
   readonly isRehearsal: boolean
+  /** True if the calls have no timeout and no circuit breaker. See `allowLongCalls`. */
+  readonly mayTakeLong?: boolean
 }
 
 const SERVICE_CLASS = 'ServiceObject'
@@ -72,6 +73,15 @@ export function createBindingMeter(classNameByBinding: ClassNames) {
     meteredEnv[CALLER] = caller
     return meteredEnv
   }
+}
+
+/**
+ * Returns the bindings for calls that wait for other objects or for peers. They are counted and
+ * judged like all others, but have no timeout and no circuit breaker.
+ */
+export function allowLongCalls(env: Env): Env {
+  const caller: Caller = { ...(env as MeteredEnv)[CALLER], mayTakeLong: true }
+  return Object.create(env, { [CALLER]: { value: caller } })
 }
 
 /** A getter wraps its binding only when it is read, because most requests use only one of them. */
@@ -176,7 +186,7 @@ async function invoke(
   stub: object,
   args: readonly unknown[],
 ): Promise<Reply> {
-  const { method, isRehearsal } = target
+  const { method, isRehearsal, mayTakeLong } = target
   const callDirectly = () => (stub as Record<string, Method>)[method]?.(...args)
 
   const [firstArgument] = args
@@ -189,6 +199,10 @@ async function invoke(
     const response = callDirectly() as Promise<Response>
     const hasTimeout = isUpgrade(firstArgument) && !isRehearsal
     return { answer: await (hasTimeout ? withUpgradeTimeout(response) : response) }
+  }
+
+  if (mayTakeLong) {
+    return { answer: await callDirectly() }
   }
 
   if (span === undefined) {
@@ -209,7 +223,7 @@ function acquirePermit(target: CallTarget, nowMs: number): BreakerPermit | undef
   const { objectClass, name, method } = target
 
   // Health probes bypass the breakers, because failing objects are exactly what they need to reach.
-  if (method === 'probe') {
+  if (method === 'probe' || target.mayTakeLong) {
     return undefined
   }
 
@@ -309,16 +323,6 @@ function closeLateSocket({ webSocket }: Response): void {
 
 // ---- evidence for the verdict -------------------------------------------------------------------
 
-const PARTS_BY_CLASS: Readonly<Record<string, Part>> = {
-  SignalingRoom: 'rooms',
-  RelayMailbox: 'mail',
-  DhtShard: 'dht',
-  DocumentLog: 'documents',
-}
-
-/** These bits of an address's hash tell a few callers apart, but identify nobody. */
-const CALLER_MASK = 0xfff
-
 /** Mailboxes and shards catch the errors of their storage, and answer with this refusal. */
 function admitsStorageFailure(answer: unknown): boolean {
   const answers = Array.isArray(answer) ? answer : [answer]
@@ -336,37 +340,29 @@ function recordError(target: CallTarget, error: unknown): void {
 /** Without a cause, the call has succeeded. */
 function recordEvidence(target: CallTarget, cause?: FailureCause, blamedService?: string): void {
   const { method, request, meter } = target
-  const subject = findSubject(target, blamedService)
-  if (subject === undefined || method === 'probe' || target.isRehearsal) {
+  if (method === 'probe' || target.isRehearsal) {
     return
   }
 
-  const outcome = { ...subject, method, atMs: Date.now() }
-  if (cause === undefined) {
-    return counters.callLog.record(outcome)
-  }
+  const subject = findSubject(target, blamedService)
+  const failure = cause && { cause, caller: identifyCaller(request) }
+  const outcome = createOutcome(subject, method, failure)
 
-  const caller = hash(splitSubnet(getAddressOrPrefix(request) ?? '').range) & CALLER_MASK
-  const failed = { ...outcome, failure: { cause, caller, sinceMs: outcome.atMs } }
-  if (subject.part === 'services') {
-    meter.serviceFailures.push(failed)
+  // A request can do without some services, so their failures count only if it fails too.
+  if (failure !== undefined && subject.part === 'services') {
+    meter.serviceFailures.push(outcome)
   } else {
-    counters.callLog.record(failed)
+    counters.callLog.record(outcome)
   }
 }
 
-/** Returns the object that an outcome is about, unless the verdict does not cover its class. */
-function findSubject(
-  { objectClass, name }: CallTarget,
-  blamedService: string | undefined,
-): Pick<Outcome, 'part' | 'service' | 'object'> | undefined {
-  if (blamedService !== undefined || objectClass === SERVICE_CLASS) {
-    const object = blamedService ?? labelServiceObject(name)
-    return { part: 'services', service: parseServiceObjectName(object).service, object }
+function findSubject({ objectClass, name }: CallTarget, blamedService?: string): Subject {
+  if (blamedService === undefined && objectClass !== SERVICE_CLASS) {
+    return findObjectSubject(objectClass, name)
   }
 
-  const part = PARTS_BY_CLASS[objectClass]
-  return part && { part, object: name }
+  const object = blamedService ?? labelServiceObject(name)
+  return { part: 'services', service: parseServiceObjectName(object).service, object }
 }
 
 // ---- circuit breakers ---------------------------------------------------------------------------

@@ -8,11 +8,11 @@
 // to the request that holds the stream. They carry the tunnel's key.
 
 import * as v from 'valibot'
-import { hashAdmissionSettings } from '../../protocol/core/admission/settings-hash.ts'
 import { utf8 } from '../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/formats/encoding.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { GOODBYE, TUNNEL_POST_LENGTH_MAX } from '../../protocol/core/edge/tunnel/events.ts'
+import { getSettingsHash } from '../core/access/authorization.ts'
 import { keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse, wasRefused } from '../core/refusal.ts'
@@ -252,6 +252,6 @@ async function hasGenuineKey(c: KeyContext): Promise<boolean> {
  * thus invalidates the key, because the tunnel would still open sockets under the old rules.
  */
 async function signTunnelKey(c: EdgeContext, id: string): Promise<string> {
-  const mac = await keyedHash(c.env, `tunnel ${id} ${hashAdmissionSettings(c.env)}`)
+  const mac = await keyedHash(c.env, `tunnel ${id} ${getSettingsHash(c)}`)
   return `${id}.${toBase64url(mac)}`
 }

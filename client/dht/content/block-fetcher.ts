@@ -135,7 +135,7 @@ export class BlockFetcher {
         return this.#takePending(effect.block)?.reject(blockFailureError(effect.why))
 
       case 'search':
-        this.#findMoreProviders()
+        void this.#findMoreProviders()
         return
 
       case 'drop':

@@ -4,15 +4,15 @@ import type { Random } from '../../../protocol/core/base/machine-interface.ts'
 import type { FeatureHost } from '../../host/index.ts'
 import type { AddressBook } from './address-book.ts'
 import type { Directory } from './directory.ts'
-import type { EdgeClock } from './edge-clock.ts'
 import type { HopLinks } from './hop-links.ts'
 import type { OwnAddress } from './own-address.ts'
+import type { TickClock } from './tick-clock.ts'
 
 export interface RoutesContext {
   readonly host: FeatureHost
   /** Aborted when the routes or the client close. */
   readonly closed: AbortSignal
-  readonly clock: EdgeClock
+  readonly clock: TickClock
   readonly directory: Directory
   readonly links: HopLinks
   readonly ownAddress: OwnAddress

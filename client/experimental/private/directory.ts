@@ -6,7 +6,7 @@
 // The edge serves a snapshot, which it replaces at most once in a *round*. Senders do not use a new
 // snapshot at once. They all switch to it at the same later time, so that they see the same hops.
 //
-// Time is counted in *ticks* of a few seconds on the edge's clock (edge-clock.ts), which each
+// Time is counted in *ticks* of a few seconds on the edge's clock (tick-clock.ts), which each
 // response sets. Times named `local` are on this device's own clock.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -20,9 +20,9 @@ import {
   WARM_UP_TICKS,
 } from '../../../protocol/experimental/private/limits.ts'
 import { type FeatureHost, nowMs as localNowMs, watchClock } from '../../host/index.ts'
-import { EdgeClock } from './edge-clock.ts'
 import { Notices } from './notices.ts'
 import { requestEdge } from './requests.ts'
+import { TickClock } from './tick-clock.ts'
 import { BEGINNING_MS, type KeyedHop, VerifiedHops } from './verified-hops.ts'
 
 interface Snapshot {
@@ -45,7 +45,7 @@ const TICK_MS_MIN = 100
 const OLD_SNAPSHOTS_MAX = 3
 
 export class Directory {
-  readonly clock: EdgeClock
+  readonly clock: TickClock
   /** How many ticks a hop's key is valid. */
   readonly keyTicks: number
   readonly notices: Notices
@@ -68,7 +68,7 @@ export class Directory {
     const { tickMs, keyTicks } = list
     this.#host = host
     this.#closed = closed
-    this.clock = new EdgeClock(host, closed, tickMs)
+    this.clock = new TickClock(host, closed, tickMs)
     this.keyTicks = keyTicks
     this.#verified = new VerifiedHops(host.suite)
     this.notices = new Notices(host, closed, {

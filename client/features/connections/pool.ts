@@ -208,7 +208,7 @@ export class Pool {
         return
 
       case 'announce':
-        this.#traffic.sendNow(endpoint, { kind: 'keepOpen', isNeeded: effect.isHeld })
+        void this.#traffic.sendNow(endpoint, { kind: 'keepOpen', isNeeded: effect.isHeld })
         return
 
       case 'state': {

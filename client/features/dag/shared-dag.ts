@@ -185,7 +185,7 @@ export class SharedDag {
         return this.#applyCheckpoint(effect.checkpoint, effect.batch)
 
       case 'mismatch':
-        this.#resource.end(dagError('checkpoint-mismatch'))
+        void this.#resource.end(dagError('checkpoint-mismatch'))
         return
 
       case 'propose':

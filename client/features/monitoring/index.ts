@@ -17,7 +17,6 @@ import {
 import {
   BACKLOG_MIN,
   HEARTBEAT_PERIODS,
-  JOIN_WINDOW_MS,
   LOSS_HEALTHY,
   NEWS_MESSAGES_MIN,
   REPORT_LINKS_MAX,
@@ -100,9 +99,11 @@ async function reportPeriodically(source: ReportSource, reports: Reports): Promi
   }
 }
 
+const LINKS_SETTLE_MS = 30_000
+
 /** A room's first report comes when its links have settled, even if the period is longer. */
 function firstDelayMs(periodMs: number): number {
-  return Math.min(periodMs / 2, JOIN_WINDOW_MS) * (1 + FIRST_REPORT_SPREAD * Math.random())
+  return Math.min(periodMs / 2, LINKS_SETTLE_MS) * (1 + FIRST_REPORT_SPREAD * Math.random())
 }
 
 /** Resolves after the delay, or as soon as the signal is aborted. */

@@ -7,7 +7,8 @@ import {
   COMPAT_BINDING,
   parseCompatObjectName,
 } from '../../../protocol/core/edge/compat/object-name.ts'
-import { EdgeObject } from '../edge-object.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { deployment } from '../deployment.ts'
 import { type AcceptResult, SocketObject } from '../sockets/socket-object.ts'
 import type { SocketSettings } from '../sockets/sockets.ts'
 import type { Upgrade } from '../sockets/upgrade.ts'
@@ -16,15 +17,15 @@ import { CompatSockets } from './compat-sockets.ts'
 
 type ServerClass = new (ctx: DurableObjectState, env: SocketSettings) => CompatServer
 
-export class CompatObject extends SocketObject<SocketSettings> {
+export class CompatObject extends SocketObject<SocketSettings & ServiceEnv> {
   protected readonly className = 'CompatObject'
   /** The runtime delivers no event before this is set. */
   #server!: CompatServer
 
-  constructor(ctx: DurableObjectState, env: SocketSettings) {
+  constructor(ctx: DurableObjectState, env: SocketSettings & ServiceEnv) {
     super(ctx, env)
     const { server } = parseCompatObjectName(ctx.id.name ?? '')
-    const feature = EdgeObject.features.find(({ name }) => name === server)
+    const feature = deployment.features.find(({ name }) => name === server)
 
     // If this fails, the runtime resets the object, and its callers get the error.
     void ctx.blockConcurrencyWhile(async () => {
@@ -41,7 +42,7 @@ export class CompatObject extends SocketObject<SocketSettings> {
     return this.#server.accept(upgrade)
   }
 
-  override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): Promise<void> | void {
+  protected onMessage(socket: WebSocket, data: ArrayBuffer | string): Promise<void> | void {
     return this.#server.webSocketMessage(socket, data)
   }
 

@@ -27,7 +27,7 @@ import {
   type RefusalCode,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { REFUSAL_BY_TOKEN_STATUS, RevocationChecks } from '../sockets/revocation-checks.ts'
-import type { SocketStore } from '../sockets/socket-store.ts'
+import type { SocketStore, Tags } from '../sockets/socket-store.ts'
 import { type Closure, type SocketBans, type SocketSettings, Sockets } from '../sockets/sockets.ts'
 import type { Upgrade } from '../sockets/upgrade.ts'
 import { answerClose, sendTo } from '../sockets/websocket.ts'
@@ -106,6 +106,10 @@ export class CompatSockets<Data> {
 
   get all(): ReadonlyMap<WebSocket, CompatState<Data>> {
     return this.#sockets.all
+  }
+
+  tagsOf(socket: WebSocket): Tags {
+    return this.#sockets.tagsOf(socket)
   }
 
   // ---- new sockets

@@ -9,7 +9,7 @@
 import type { TokenInfo, TokenStatus } from '../../../protocol/core/access/revocation.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { EdgeObject } from '../edge-object.ts'
+import { deployment } from '../deployment.ts'
 import type { TokenQuestion } from '../feature.ts'
 import { logFailure } from '../log-failure.ts'
 import { retryOnce } from '../object-calls.ts'
@@ -69,7 +69,7 @@ export class RevocationChecks {
   }
 
   async #requestStatus(tokenInfo: TokenInfo): Promise<TokenStatus> {
-    const { checkToken } = EdgeObject.features.find((feature) => feature.checkToken) ?? {}
+    const { checkToken } = deployment.features.find((feature) => feature.checkToken) ?? {}
 
     if (checkToken === undefined) {
       return 'valid'

@@ -10,7 +10,7 @@ import { retryOnce } from '../object-calls.ts'
 const CALL_TIMEOUT_MS = 8_000
 
 /**
- * A ban reaches the objects of these bindings at once, because they may sleep while their peers
+ * A ban is announced to the objects of these bindings, because they may sleep while their peers
  * talk directly. Elsewhere, it takes effect at a later message.
  */
 export const BINDINGS_FOR_BANS: readonly string[] = ['ROOMS', 'DOCUMENT_LOGS']

@@ -1,22 +1,26 @@
 // The base class of the Durable Objects that clients connect to, except for rooms, which are built
-// on partyserver. It handles WebSocket upgrades, and passes close events and the Worker's access
-// checks on to the object's `Sockets`. A subclass provides `sockets`, decides in `accept` whether to
-// take a new socket, and handles messages.
+// on partyserver. Every event of a socket enters here, so this is where ended leases are closed
+// and failures are reported. A subclass provides `sockets`, decides in `accept` whether to take a
+// new socket, and handles the messages of open sockets in `onMessage`.
 
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import type { RevokedUser } from '../../../protocol/core/access/revocation.ts'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject } from '../edge-object.ts'
 import type { Refusal } from '../feature.ts'
+import { SocketFailures } from '../report-failure.ts'
 import { tracedFetch } from '../tracing.ts'
 import type { RenewalOutcome } from './leased-sockets.ts'
+import type { Tags } from './socket-store.ts'
 import type { SocketBans, SocketSettings } from './sockets.ts'
 import { refuseOtherRouter, Upgrade } from './upgrade.ts'
 
 /** What this class needs of `LeasedSockets` or `CompatSockets`. */
 interface ObjectSockets {
   readonly bans: SocketBans
+  tagsOf(socket: WebSocket): Tags
   handleClose(socket: WebSocket, code: number, reason: string): void
   hasSocketsOf(userId: string): boolean
   recheckSockets(user: RevokedUser): boolean | Promise<boolean>
@@ -30,16 +34,27 @@ interface ObjectSockets {
 export type AcceptResult = Response | Refusal | undefined
 
 /** Only the Worker calls `fetch`, after it has authenticated the client. */
-export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
+export abstract class SocketObject<
+  Settings extends SocketSettings & ServiceEnv,
+> extends EdgeObject<Settings> {
   protected abstract readonly sockets: ObjectSockets
   /**
-   * The name used in the object's trace spans. The name of the class itself does not survive
-   * minification.
+   * The name used in trace spans and in the verdict on the edge. The name of the class itself does
+   * not survive minification.
    */
   protected abstract readonly className: string
+  protected readonly failures = new SocketFailures(this.ctx, this.env, () => this.className)
 
   /** Called unless the peer is banned. Accepts its socket, or returns a refusal or a response. */
   protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
+
+  /** A hostile client can keep sending on a socket that we have closed, which then has no state. */
+  protected abstract onMessage(
+    socket: WebSocket,
+    message: ArrayBuffer | string,
+  ): Promise<void> | void
+
+  protected onAlarm(): Promise<void> | void {}
 
   /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
   override fetch(request: Request): Response | Promise<Response> {
@@ -79,8 +94,20 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return result === undefined ? upgrade.response() : upgrade.refuse(result)
   }
 
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
+  override webSocketMessage(
+    socket: WebSocket,
+    message: ArrayBuffer | string,
+  ): Promise<void> | void {
     this.sockets.closeExpired?.()
+    return this.failures.watch(this.sockets.tagsOf(socket), () => this.onMessage(socket, message))
+  }
+
+  override alarm(): Promise<void> | void {
+    this.sockets.closeExpired?.()
+    return this.onAlarm()
+  }
+
+  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
     this.sockets.handleClose(socket, code, reason)
   }
 
@@ -99,7 +126,6 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
 
   /** Called when a peer that has connected here is banned. Resolves to false if it has failed. */
   refreshBans(): Promise<boolean> {
-    this.sockets.closeExpired?.()
     return this.sockets.bans.policy.refresh()
   }
 

@@ -10,6 +10,7 @@
 
 import { eq } from 'drizzle-orm'
 import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -45,7 +46,7 @@ import { hops, rounds } from './schema.ts'
 type Row = typeof hops.$inferSelect
 type Round = typeof rounds.$inferSelect
 
-interface DirectoryEnv extends PrivateSettings, SocketSettings {}
+interface DirectoryEnv extends PrivateSettings, SocketSettings, ServiceEnv {}
 
 interface SocketState {
   /** The autonomous system from which a hop has connected. A mere user's socket has none. */
@@ -180,13 +181,12 @@ export class HopDirectory extends SocketObject<DirectoryEnv> {
   }
 
   /** Peers send only pings, which the platform answers. */
-  override webSocketMessage(socket: WebSocket): void {
+  protected onMessage(socket: WebSocket): void {
     this.sockets.close(socket, 'bad-request')
   }
 
-  override alarm(): void {
+  protected override onAlarm(): void {
     this.#alarm.onFired()
-    this.sockets.closeExpired()
 
     const notice = this.#createNotice()
     this.sockets.sweep()
@@ -309,8 +309,6 @@ export class HopDirectory extends SocketObject<DirectoryEnv> {
   }
 
   #removeExpired(): void {
-    this.sockets.closeExpired()
-
     for (const [id, row] of this.#rows) {
       if (Date.now() - this.#findSeenAtMs(row) >= this.#entryLifetimeMs) {
         this.#rows.delete(id)
@@ -326,6 +324,7 @@ export class HopDirectory extends SocketObject<DirectoryEnv> {
   #findSeenAtMs({ hop, renewedAtMs }: Row): number {
     const sockets = this.#mayBeHop(hop.id) ? this.sockets.find('hop', hop.id) : []
     const pingsAtMs = sockets
+      .filter((socket) => this.sockets.hasAccess(socket))
       .filter((socket) => this.sockets.getState(socket)?.hopAsn === hop.asn)
       .map((socket) => this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0)
 

@@ -141,12 +141,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  override webSocketMessage(
-    socket: WebSocket,
-    message: ArrayBuffer | string,
-  ): Promise<void> | undefined {
-    this.sockets.closeExpired() // A socket may send only as long as its access token lasts.
-
+  protected onMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> | undefined {
     if (typeof message === 'string') {
       this.sockets.close(socket, 'malformed')
       return
@@ -179,9 +174,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  override async alarm(): Promise<void> {
+  protected override async onAlarm(): Promise<void> {
     this.#alarm.onFired()
-    this.sockets.closeExpired()
 
     if (this.#bans.hasUnsent()) {
       await this.#enqueue(() => this.#bans.forwardUnsent())

@@ -47,7 +47,7 @@ export class NetworkMembers {
       value: foundingValue(signer.id, [signer.id]),
     })
 
-    await log.adoptFounding(founding)
+    log.adoptFounding(founding)
   }
 
   scheduleReview(): void {

@@ -67,7 +67,8 @@ export class StoredLog {
   static async open(owner: LogOwner): Promise<StoredLog> {
     const signer = await EdgeSigner.fromSeed(owner.store.loadOrCreateSeed())
     const log = new StoredLog(owner, signer)
-    await log.#loadMachine()
+    log.#loadMachine()
+    await log.#resumeVoting()
 
     return log
   }
@@ -124,14 +125,14 @@ export class StoredLog {
     }
 
     charge(payer, costOfFounding(bytes.length))
-    await this.adoptFounding(proposal)
+    this.adoptFounding(proposal)
     return true
   }
 
   /** Creates the agreement from a proposal that needs no further checks. */
-  adoptFounding(founding: SignedProposal): Promise<void> {
+  adoptFounding(founding: SignedProposal): void {
     this.#store.saveFounding(founding)
-    return this.#loadMachine()
+    this.#loadMachine()
   }
 
   // ---- messages ---------------------------------------------------------------------------------
@@ -194,15 +195,20 @@ export class StoredLog {
   // ---- the machine ------------------------------------------------------------------------------
 
   /** Builds the machine from storage. Does nothing if the agreement has not been founded yet. */
-  async #loadMachine(): Promise<void> {
+  #loadMachine(): void {
     const ledger = this.#store.loadLedger()
+    if (ledger !== undefined) {
+      const history = new History(ledger, HISTORY_LIMITS, this.#store.decisions)
+      this.#machine = new LogMachine(history, this.#store.loadOffer())
+    }
+  }
+
+  /** Continues with what was under way when the object last ran. */
+  async #resumeVoting(): Promise<void> {
+    const { ledger } = this
     if (ledger === undefined) {
       return
     }
-
-    const lastOffer = this.#store.loadOffer()
-    const history = new History(ledger, HISTORY_LIMITS, this.#store.decisions)
-    this.#machine = new LogMachine(history, lastOffer)
 
     // Votes are not stored, so we have lost them if the object has hibernated with its sockets
     // open. The members send them again when we announce which decision we are working on.
@@ -212,6 +218,7 @@ export class StoredLog {
     }
 
     // If the last offer is still undecided, we sign it again, as its signature is not stored.
+    const lastOffer = this.#store.loadOffer()
     if (lastOffer?.ballot.number === ledger.nextNumber) {
       await this.#signOffer(lastOffer.ballot)
     }

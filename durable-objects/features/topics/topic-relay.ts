@@ -59,7 +59,6 @@ import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
 import { type AcceptResult, SocketObject } from '../../core/sockets/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets/sockets.ts'
 import type { Upgrade } from '../../core/sockets/upgrade.ts'
-import { sendTo } from '../../core/sockets/websocket.ts'
 import { TopicReporter } from './topic-reporter.ts'
 
 /**
@@ -210,7 +209,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
 
     // An edge without tokens endorses nobody, which it signals with an empty key.
     const edgeKey = lease === undefined ? new Uint8Array() : edgePublicKey
-    sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node, edgeKey, pass }]))
+    this.sockets.send(socket, encodeFrames([{ kind: 'welcome', nowMs, node, edgeKey, pass }]))
 
     // A parent that redirects a subscriber to us also tells us the size of the rest of the tree.
     const subscribersOutsideSubtree = joining.redirect?.outside
@@ -220,7 +219,6 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
 
   /** Called by other objects of this topic. */
   async relay(call: RelayCall): Promise<Tally> {
-    this.sockets.closeExpired()
     this.#closeSilentSockets()
 
     const earlierCalls = new Set(this.#pendingCalls)
@@ -237,9 +235,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     return this.#machine.replyTo(call, Date.now())
   }
 
-  override async webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> {
-    this.sockets.closeExpired()
-
+  protected async onMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> {
     // A hostile client can ignore our close frame and keep sending.
     if (!this.#machine.subscribers.has(socket)) {
       return
@@ -267,9 +263,8 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     await this.#frameQueue.run(() => this.#handleFrames(socket, frames))
   }
 
-  override alarm(): void {
+  protected override onAlarm(): void {
     this.#alarm.onFired()
-    this.sockets.closeExpired()
     this.#dispatch({ kind: 'wake' })
   }
 
@@ -447,7 +442,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
 
         const bytes = encodeFrames(effect.frames)
         for (const socket of effect.sockets) {
-          sendTo(socket, bytes)
+          this.sockets.send(socket, bytes)
         }
 
         return
@@ -498,7 +493,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     try {
       const keys = await this.#loadKeys()
       const groups = await keys.assignGroups(peer, groupCount)
-      sendTo(socket, encodeFrames([{ kind: 'groups', ...groups }]))
+      this.sockets.send(socket, encodeFrames([{ kind: 'groups', ...groups }]))
     } catch (error) {
       logFailure("a subscriber's groups could not be assigned", error)
       this.sockets.close(socket, 'internal')
@@ -522,7 +517,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
       const { edgeKey } = await this.#loadKeys()
       const period = { issuedAtMs: Date.now(), expiresAtMs: Math.floor(lease.untilMs) }
       const permit = await this.#signatures.issuePermit(subscriber, period, edgeKey)
-      sendTo(socket, encodeFrames([{ kind: 'permit', permit }]))
+      this.sockets.send(socket, encodeFrames([{ kind: 'permit', permit }]))
     } catch (error) {
       logFailure("a subscriber's permit could not be issued", error)
       this.sockets.close(socket, 'internal')

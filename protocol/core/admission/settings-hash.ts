@@ -29,20 +29,15 @@ const ADMISSION_SETTINGS = [
 
 const HASH_BYTES = 9
 
-let hasAuthorizeHook = false
-
-/**
- * Records that the Worker has an `authorize` hook. Durable Objects cannot find the hook in their
- * environment, but they run the same script as the Worker, so this call reaches them too.
- */
-export function noteAuthorizeHook(): void {
-  hasAuthorizeHook = true
+/** What an edge admits by, apart from its settings. */
+export interface Admission {
+  readonly hasAuthorizeHook: boolean
 }
 
 /**
  * Lets a Durable Object tell whether the edge admits only users whom the application authorizes.
  */
-export function isClosedEdge(env: object): boolean {
+export function isClosedEdge(env: object, { hasAuthorizeHook }: Admission): boolean {
   const { TOKEN_SECRET, TOKEN_JWKS_URL } = env as Record<string, unknown>
   return hasAuthorizeHook || Boolean(TOKEN_SECRET || TOKEN_JWKS_URL)
 }
@@ -54,6 +49,6 @@ const hashOfSettings = memoized(ADMISSION_SETTINGS, (env: Readonly<Record<string
 })
 
 /** Adding or removing the `authorize` hook changes the hash too. */
-export function hashAdmissionSettings(env: object): string {
+export function hashAdmissionSettings(env: object, { hasAuthorizeHook }: Admission): string {
   return hashOfSettings(env as Record<string, unknown>) + (hasAuthorizeHook ? '+hook' : '')
 }

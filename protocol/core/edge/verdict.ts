@@ -22,8 +22,12 @@ const CALLERS_MIN = 3
 /** The most recently called objects of a class or service stand for all of them. */
 const OBJECTS_MAX = 64
 
-/** `services` are the objects on which the other parts depend, such as the user directory. */
-export const PARTS = ['rooms', 'mail', 'dht', 'documents', 'services'] as const
+/**
+ * `services` are the objects on which the other parts depend, such as the user directory. `others`
+ * has every class that no other part claims, so a new class counts without being listed. `logins`
+ * are the application's `authorize` hook and its identity provider's keys.
+ */
+export const PARTS = ['rooms', 'mail', 'dht', 'documents', 'services', 'others', 'logins'] as const
 export type Part = (typeof PARTS)[number]
 
 /** `degraded` means that some objects fail, which harms only their own users. */
@@ -53,8 +57,19 @@ const CAUSES = {
   overload: { text: 'overload', canBeProvoked: true },
   timeout: { text: 'timeouts', canBeProvoked: true },
   skipped: { text: 'an open circuit breaker', canBeProvoked: true },
+  hookError: { text: 'exceptions in the authorize hook', canBeProvoked: true },
+  hookTimeout: { text: 'timeouts of the authorize hook', canBeProvoked: true },
+  hookAnswer: { text: 'invalid answers of the authorize hook', canBeProvoked: true },
+  keyDownload: { text: 'failed downloads of TOKEN_JWKS_URL', canBeProvoked: false },
 }
 export type FailureCause = keyof typeof CAUSES
+
+const PARTS_BY_CLASS: Readonly<Record<string, Part>> = {
+  SignalingRoom: 'rooms',
+  RelayMailbox: 'mail',
+  DhtShard: 'dht',
+  DocumentLog: 'documents',
+}
 
 const OBJECT_NOUNS = {
   rooms: 'rooms',
@@ -62,14 +77,25 @@ const OBJECT_NOUNS = {
   dht: 'DHT shards',
   documents: 'documents',
   services: 'objects',
+  others: 'objects',
 }
 
-/** How a call to one object has ended. */
-export interface Outcome {
+/** What was called. */
+export interface Subject {
   readonly part: Part
-  /** Within the part `services`, each service is judged by itself. */
+  /** A part may have several services or classes, and each of them is judged by itself. */
   readonly service?: string
+  /** The object's name. For the hook, each caller stands for an object. */
   readonly object: string
+}
+
+export function findObjectSubject(objectClass: string, object: string): Subject {
+  const part = PARTS_BY_CLASS[objectClass]
+  return part === undefined ? { part: 'others', service: objectClass, object } : { part, object }
+}
+
+/** How a call has ended. */
+export interface Outcome extends Subject {
   readonly method: string
   readonly atMs: number
   readonly failure?: Failure
@@ -79,7 +105,7 @@ interface Failure {
   readonly cause: FailureCause
   /** When the object began to fail. */
   readonly sinceMs: number
-  /** A short hash of the caller's address, or on an open socket the caller's account. */
+  /** A short hash of the caller's address or user, or on an open socket the caller's account. */
   readonly caller?: number
 }
 
@@ -234,10 +260,7 @@ function judgePart(part: Part, allOutcomes: readonly Outcome[]): PartVerdict {
     const used = outcomes.filter((outcome) => outcome.service === service)
     const failed = used.filter(hasFailed)
 
-    const objects = service === undefined ? OBJECT_NOUNS[part] : `${service} ${OBJECT_NOUNS[part]}`
-    const causes = [...new Set(failed.map(({ failure }) => CAUSES[failure.cause].text))]
-    const share = `${failed.length} of ${used.length} recently used`
-    const reason = `${objects} are failing with ${causes.join(' and ')} (${share})`
+    const reason = describeFailures(failed, used.length)
 
     if (isOutage(failed, used.length - failed.length)) {
       return { status: 'unavailable', reason }
@@ -247,6 +270,18 @@ function judgePart(part: Part, allOutcomes: readonly Outcome[]): PartVerdict {
   }
 
   return verdict
+}
+
+/** `failed` is not empty, and all of its outcomes are of one part and service. */
+function describeFailures(failed: readonly FailedOutcome[], usedCount: number): string {
+  const { part, service } = failed[0] as FailedOutcome
+  const causes = [...new Set(failed.map(({ failure }) => CAUSES[failure.cause].text))].join(' and ')
+  if (part === 'logins') {
+    return `logins are failing with ${causes}`
+  }
+
+  const objects = service === undefined ? OBJECT_NOUNS[part] : `${service} ${OBJECT_NOUNS[part]}`
+  return `${objects} are failing with ${causes} (${failed.length} of ${usedCount} recently used)`
 }
 
 function isOutage(failed: readonly FailedOutcome[], workingObjects: number): boolean {

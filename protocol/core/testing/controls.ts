@@ -14,6 +14,12 @@ export interface CloudOptions {
   readonly isolates?: number
   /** Number of requests after which an isolate is replaced. Default: 20. */
   readonly requestsPerIsolate?: number
+  /**
+   * If true, an object gets a new isolate each time that it wakes. That is the worst that Cloudflare
+   * may do, and shows what it costs to lose all module state. Default: false, so that all objects
+   * share one isolate until the next deploy.
+   */
+  readonly isolatePerWake?: boolean
   /** The simulated round-trip time of each call to an object, in milliseconds. Default: 20. */
   readonly latencyMs?: number
   /** Approximate number of random idle objects to evict per second, at most 10. Default: 0. */

@@ -12,11 +12,6 @@ export const FULL_PERIOD = 0.8
 export const NEWS_MESSAGES_MIN = 100
 /** Besides its periodic reports, a client may send one per period, or this many in a burst. */
 export const EXTRA_REPORTS_BURST = 3
-/**
- * Joins within this time after a summary wait for the room's first event after it. That needs no
- * timer, which would keep the room awake, because a newcomer sends its first report just then.
- */
-export const JOIN_WINDOW_MS = 30_000
 /** Maximum number of links per report, which is also the default size of the connection pool. */
 export const REPORT_LINKS_MAX = 24
 /** Maximum number of trace spans per report. Further sampled messages are not traced. */
@@ -49,10 +44,10 @@ export const periodInWholeMinutesMs = (everyMs: number) =>
   Math.max(1, Math.round(everyMs / MINUTE_MS)) * MINUTE_MS
 
 /**
- * An event stream ends after this time and the client reconnects, so the stream of a page that was
- * closed does not stay open indefinitely.
+ * An event stream ends after this time, and the client reconnects. A stream is one request, so all
+ * of its snapshots share the Free plan's 10 ms of CPU time. This allows for three.
  */
-export const STREAM_LIFETIME_MS = 300_000
+export const STREAM_LIFETIME_MS = 30_000
 
 /**
  * Maps each resolution of the history to how long it is retained: minutes for a day, hours for 90

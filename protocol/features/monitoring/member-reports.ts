@@ -56,8 +56,6 @@ export interface RoomState {
   hasNews?: true | undefined
   /** True once every member has reported. The room then sends one summary ahead of time. */
   wasComplete: boolean
-  /** Set while a member is waiting for the next summary to list it. */
-  hasUnlistedJoin?: true | undefined
   /** The events that have not been sent to the metrics service yet. */
   counts: Metrics
   lost?: readonly LostPeer[]

@@ -40,9 +40,10 @@ export interface RangeData {
   readonly peersByStep: readonly number[] | undefined
 }
 
-/** Sparse requests are sampled, and quiet clients report late. */
+/** Sparse requests and joins are sampled, and quiet clients report late. */
 const ESTIMATED_FIELDS = [
   'requests',
+  'joins',
   'errors',
   'clients',
   'availability',

@@ -31,13 +31,13 @@ import {
 import type { WelcomeFrame } from '../../core/wire/frames.ts'
 import { WIRE_VERSION } from '../../core/wire/join-request.ts'
 import { AWAITED_MAX, LOG_RETENTION_MS, READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
-import { EdgeClock } from './edge-clock.ts'
 import type {
   EndReason,
   RoomClientConfig,
   RoomClientEffect,
   RoomClientInput,
 } from './host-interface.ts'
+import { RoomClock } from './room-clock.ts'
 import { Roster } from './roster.ts'
 import { FINAL_MESSAGES, SendQueue, SendWindow } from './send-queue.ts'
 
@@ -83,7 +83,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly outgoing = new SendQueue()
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
-  readonly #clock = new EdgeClock()
+  readonly #clock = new RoomClock()
   /** When each address last sent metadata or an unreliable broadcast, oldest first. */
   readonly #recentSenders = new Map<number, number>()
   /** Limits how many messages are unconfirmed. A pong confirms all that we sent before its ping. */

@@ -105,7 +105,7 @@ describe('a peer leaves without a grace period', () => {
   })
 
   it('if it is banned', async () => {
-    const team = await startTeam({ vars: { ADMIN_TOKEN } })
+    const team = await startTeam({ vars: { ADMIN_TOKEN, REPORT_EVERY_MS: 300_000 } })
     const { ada, bob } = await fillRoom(team)
     const ban = new FakeRequest('https://edge.test/network/blacklist', {
       method: 'POST',

@@ -32,7 +32,7 @@ interface Run {
 
 /** Runs a module in a separate Node process, as users would. Its output is collected in `lines`. */
 function program(source: string, url: string): Run {
-  const head = `import { connect } from './test/support/clients/relay-client.ts'
+  const head = `import { connectByRelay } from './test/support/clients/relay-client.ts'
     const [url, room] = process.argv.slice(1)
     const say = (text) => void console.log(text)
   `
@@ -69,7 +69,7 @@ function program(source: string, url: string): Run {
 describe('a process that uses the client', () => {
   it('exits after it has closed its clients', async () => {
     const { lines, ended } = program(
-      `const [alice, bob] = [await connect(url), await connect(url)]
+      `const [alice, bob] = [await connectByRelay(url), await connectByRelay(url)]
       const [ours, theirs] = [await alice.room(room).ready, await bob.room(room).ready]
       await theirs.channel('chat').send('hello')
       say(await new Promise((resolve) => ours.channel('chat').on('message', resolve)))
@@ -84,7 +84,7 @@ describe('a process that uses the client', () => {
 
   it('exits even if a listener is still busy and a message is waiting for a peer that has left', async () => {
     const { lines, ended } = program(
-      `const [alice, bob] = [await connect(url), await connect(url)]
+      `const [alice, bob] = [await connectByRelay(url), await connectByRelay(url)]
       const [ours, theirs] = [await alice.room(room).ready, await bob.room(room).ready]
       ours.channel('chat').on('message', () => new Promise((resolve) => setTimeout(resolve, 300)))
       await theirs.channel('chat').send('slow')
@@ -104,7 +104,7 @@ describe('a process that uses the client', () => {
     const proxy = await FlakyProxy.before(edge.port)
     proxies.push(proxy)
     const { lines, ended, endInput } = program(
-      `const waypost = await connect(url)
+      `const waypost = await connectByRelay(url)
       await waypost.room(room).ready
       say('joined')
       await new Promise((resolve) => process.stdin.resume().on('end', resolve))
@@ -122,7 +122,7 @@ describe('a process that uses the client', () => {
   it('receives errors thrown by its listeners as uncaught exceptions, and the client keeps working', async () => {
     const { lines, ended } = program(
       `process.on('uncaughtException', (error) => say('uncaught ' + error.message))
-      const [alice, bob] = [await connect(url), await connect(url)]
+      const [alice, bob] = [await connectByRelay(url), await connectByRelay(url)]
       const ours = await alice.room(room).ready
       ours.on('join', () => { throw new Error('join') })
       ours.channel('chat').on('message', async () => { throw new Error('async message') })

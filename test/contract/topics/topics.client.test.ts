@@ -2,12 +2,13 @@
 // messages go through the relay.
 
 import { randomBytes } from 'node:crypto'
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { subscribe } from '../../features/topics/subscribers.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { shiftClock } from '../../support/time/frozen-clock.ts'
 
 const VARS = { TEST_TOPIC_SOCKETS_MAX: 2, NETWORK_VIEW: 'open', REPORT_EVERY_MS: 60_000 }
 let edge: LocalEdge
@@ -177,12 +178,10 @@ it('detects a silent connection within seconds of publishing, and delivers the m
 it("keeps sending after the device's clock has jumped", async () => {
   const [ada, bob] = await pair()
   await ada.topic.send('before')
-  const realNow = Date.now
-  const now = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + 600_000)
-  onTestFinished(() => now.mockRestore())
+  shiftClock(600_000)
   await ada.topic.send('after')
   await bob.has('before', 'after')
-  expect(bob.infos[1]?.sentAt.getTime()).toBeLessThan(realNow() + 1_000)
+  expect(bob.infos[1]?.sentAt.getTime()).toBeLessThan(Date.now() - 600_000 + 1_000)
 })
 
 it('gives each caller of openTopic its own timeout', async () => {

@@ -2,10 +2,11 @@
 
 import { createHmac } from 'node:crypto'
 import { jwtVerify } from 'jose'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { createIdentitySecret, createToken } from '../../../client/core/login/create-token.ts'
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { IDENTITY_SECRET_PREFIX } from '../../../protocol/core/identity/secret-format.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 const SECRET = 's'.repeat(32)
 const verified = async (token: Promise<string>) =>
@@ -34,8 +35,7 @@ it('signs the access as a JWT', async () => {
 })
 
 it('makes a token last an hour by default', async () => {
-  const now = vi.spyOn(Date, 'now').mockReturnValue(4e12)
-  onTestFinished(() => now.mockRestore())
+  freezeClock(4e12)
   expect((await verified(createToken(SECRET, {}))).payload.exp).toBe(4e9 + 3_600)
 })
 

@@ -16,6 +16,7 @@ import {
   returningFrom,
   upgrade,
 } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -29,7 +30,7 @@ async function credentialsOf(peer: Uint8Array, access = {}): Promise<string> {
 /** Joins a room, has `renewer` renew the lease, and uses the socket after its original expiry. */
 async function outliveLease(holder: Uint8Array, renewer: Uint8Array): Promise<RoomSocket> {
   const startMs = Date.now()
-  const clock = vi.spyOn(Date, 'now').mockReturnValue(startMs)
+  const clock = freezeClock(startMs)
 
   const path = `/v1/rooms/${crypto.randomUUID()}`
   const join = createJoinFrame(holder)
@@ -38,14 +39,14 @@ async function outliveLease(holder: Uint8Array, renewer: Uint8Array): Promise<Ro
   await socket.welcomed()
   const [, leaseId] = (await socket.nextText()).split(' ')
 
-  clock.mockReturnValue(startMs + ACCESS_LEASE_MS - 1)
+  clock.set(startMs + ACCESS_LEASE_MS - 1)
   const renewal = await fetchEdge(`${path}/lease?lease=${leaseId}`, {
     method: 'POST',
     headers: { Authorization: `Bearer ${await credentialsOf(renewer)}` },
   })
   expect(renewal.status).toBe(204)
 
-  clock.mockReturnValue(startMs + ACCESS_LEASE_MS)
+  clock.set(startMs + ACCESS_LEASE_MS)
   await socket.settled()
   return socket
 }
@@ -70,7 +71,7 @@ async function connect(room: string, join = createJoinFrame(), access = {}): Pro
 }
 
 it('a member that is refused while it reconnects is revoked at once', async () => {
-  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  freezeClock()
   await deployedWith(CLOSED, async () => {
     const alice = await connect('refused')
     const join = createJoinFrame()
@@ -97,7 +98,7 @@ it('a stranger without a token wakes no room by claiming to reconnect', async ()
     return askWith(settings, `${ORIGIN}/v1/rooms/asleep`, { headers })
   }
 
-  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  freezeClock()
   await reconnectWith(await passFor(join.peer))
   expect(getByName).not.toHaveBeenCalled()
 
@@ -106,7 +107,7 @@ it('a stranger without a token wakes no room by claiming to reconnect', async ()
 })
 
 it('a read-only member cannot append to the log', async () => {
-  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  freezeClock()
   await deployedWith(CLOSED, async () => {
     const reader = await connect('stage', createJoinFrame(), { readOnly: ['stage'] })
     await reader.welcomed()

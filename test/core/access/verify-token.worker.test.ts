@@ -9,6 +9,7 @@ import { Denial, verifyToken } from '../../../workers/core/access/authorization.
 import { Unavailable } from '../../../workers/core/refusal.ts'
 import { settings } from '../../../workers/core/settings.ts'
 import { TEST_SECRET } from '../../support/clients/passes.ts'
+import { type FrozenClock, freezeClock } from '../../support/time/frozen-clock.ts'
 
 const TOKEN_SECRET = 's'.repeat(32)
 const exp = 4e9
@@ -81,7 +82,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     const token = await signed({})
     const log = vi.spyOn(console, 'log').mockReturnValue()
     onTestFinished(() => void vi.restoreAllMocks())
-    vi.spyOn(Date, 'now').mockReturnValue(nextDayMs())
+    freezeClock(nextDayMs())
 
     expect(await verify('a.b.c')).toEqual(INVALID)
     vi.spyOn(crypto.subtle, 'importKey').mockRejectedValue(new Error('unsupported key'))
@@ -100,13 +101,13 @@ async function signer(alg: string, kid = alg) {
 const [first, second] = [await signer('ES256', 'first'), await signer('ES256', 'second')]
 
 describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
-  let nowMs: number
+  let clock: FrozenClock
   let published: object[] | 'down'
   let raw: { readonly TOKEN_JWKS_URL: string }
   const download = vi.fn<typeof fetch>()
 
   beforeEach(() => {
-    nowMs = nextDayMs()
+    clock = freezeClock(nextDayMs())
     published = [first.jwk]
     raw = { TOKEN_JWKS_URL: `https://login.example/${crypto.randomUUID()}` }
     download.mockReset()
@@ -116,7 +117,6 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
         : Response.json({ keys: published }),
     )
 
-    vi.spyOn(Date, 'now').mockImplementation(() => nowMs)
     vi.spyOn(globalThis, 'fetch').mockImplementation(download)
   })
 
@@ -144,18 +144,18 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
   it('stays valid for a minute after its key is removed', async () => {
     await verify(first.sign(), raw)
     published = [second.jwk]
-    nowMs += 60_000
+    clock.advance(60_000)
     expect(await verify(first.sign(), raw)).toEqual(ACCEPTED)
-    nowMs += 1
+    clock.advance(1)
     expect(await verify(first.sign(), raw)).toEqual(INVALID)
   })
 
   it('causes a download if its key is unknown, but at most one in five seconds', async () => {
     await verify(first.sign(), raw)
     published = [first.jwk, second.jwk]
-    nowMs += 4_999
+    clock.advance(4_999)
     await expect(verify(second.sign(), raw)).rejects.toThrow(Unavailable)
-    nowMs += 1
+    clock.advance(1)
     expect(await verify(second.sign(), raw)).toEqual(ACCEPTED)
     expect(download).toHaveBeenCalledTimes(2)
   })
@@ -163,10 +163,10 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
   it('stays valid for an hour while downloads fail', async () => {
     await verify(first.sign(), raw)
     published = 'down'
-    nowMs += 3_600_000
+    clock.advance(3_600_000)
     await expect(verify(second.sign(), raw)).rejects.toThrow(Unavailable)
     expect(await verify(first.sign(), raw)).toEqual(ACCEPTED)
-    nowMs += 1
+    clock.advance(1)
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
   })
 

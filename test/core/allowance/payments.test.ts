@@ -27,7 +27,7 @@ describe('advances', () => {
       newPayments: () =>
         new Payments(
           { SERVICE_OBJECTS: { getByName: () => ({ run }) } },
-          { nowMs: () => nowMs, withDeadline, logFailure: () => {} },
+          { nowMs: () => nowMs, withDeadline, logFailure: () => {}, isDiskNearlyFull: () => false },
         ),
     }
   }
@@ -119,6 +119,7 @@ it('logs a failure of the ledger that its caller does not see', async () => {
     nowMs: () => 0,
     withDeadline,
     logFailure: (_, error) => logged.push(error),
+    isDiskNearlyFull: () => false,
   })
 
   expect(await payments.tryToPay(77, { rows: 1, bytes: 1 })).toBe(false)

@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { connect } from '../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../support/clients/relay-client.ts'
 import { type EdgeVars, LocalEdge } from '../../support/servers/local-edge.ts'
 
 /** Room sizes cycle through this list. A room of twelve is large enough to use broadcasts. */
@@ -51,7 +51,7 @@ export class Crowd {
   }
 
   async #join(name: string, others: number): Promise<void> {
-    const waypost = await connect([this.first.url, this.second.url])
+    const waypost = await connectByRelay([this.first.url, this.second.url])
     const room = await waypost.room(name, { timeoutMs: WAIT_MAX_MS }).ready
     const received: number[] = []
     room.channel<number>('chat').on('message', (number) => void received.push(number))

@@ -270,7 +270,7 @@ process.on(
   (message: { settle: { port: number; people: number } } | { phase: string }) => {
     if ('settle' in message) {
       const { port, people } = message.settle
-      settle(port, people).then(() => process.send?.({ settled: true }))
+      void settle(port, people).then(() => process.send?.({ settled: true }))
       return
     }
 

@@ -223,7 +223,7 @@ async function begin({ port, connections, perSecond, hasPasses }: Terms): Promis
 
 process.on('message', (message: { flood: Terms } | 'stop') => {
   if (message !== 'stop') {
-    begin(message.flood)
+    void begin(message.flood)
     return
   }
 

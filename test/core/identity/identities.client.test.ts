@@ -100,7 +100,7 @@ describe('an identity', () => {
 
 describe('several processes', () => {
   it('can use the same identity', async () => {
-    const source = `const { id } = await connect(url, { identity: 'alice', directory })
+    const source = `const { id } = await connectByRelay(url, { identity: 'alice', directory })
       say(id)
       setInterval(() => {}, 1_000)`
     const all = Array.from({ length: 3 }, () => program(source))

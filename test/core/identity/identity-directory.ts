@@ -83,7 +83,7 @@ export async function kill(child: ChildProcess): Promise<void> {
  * lines that it has printed.
  */
 export function program(source: string): { child: ChildProcess; output: () => string[] } {
-  const head = `import { connect } from './test/support/clients/relay-client.ts'
+  const head = `import { connectByRelay } from './test/support/clients/relay-client.ts'
     const [url, directory] = process.argv.slice(1)
     const say = (text) => console.log(text)
   `

@@ -36,7 +36,7 @@ describe('storage in memory', () => {
     const waiting = new AbortController()
     const events: string[] = []
     storage.lock('a', { signal: waiting.signal }).catch((reason) => events.push(reason))
-    storage.lock('a').then(() => events.push('granted'))
+    void storage.lock('a').then(() => events.push('granted'))
 
     waiting.abort('cancelled')
     await new Promise(setImmediate)

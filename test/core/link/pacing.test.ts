@@ -167,6 +167,39 @@ describe('on a path of 100 Mbit/s and 60 ms', () => {
   })
 })
 
+it('a new carrier is not paced by what a faster one has delivered', () => {
+  const link = new Uplink('relay', 20_000)
+  link.shape(20_000, 100)
+  link.time('critical', 10)
+  link.send('low', 1_000_000, 60)
+  link.after(2_000)
+
+  link.conditions.direct = { ...GOOD_PATH, uplink: { bytesPerMs: 2_000 / 8, queueMs: NEVER } }
+  link.opens('direct')
+  link.after(1_000)
+
+  expect(link.time('critical', 10)).toBeLessThan(1_000)
+})
+
+it("the queue of a carrier's slow start is not mistaken for a full path", () => {
+  const ONE_WAY_MS = 150
+  const link = new Uplink('direct', 100_000)
+  link.shape(100_000, ONE_WAY_MS)
+  link.after(10_000)
+  link.time('critical', 10)
+
+  // The carrier doubles its rate with each round trip.
+  link.shape(4_000, ONE_WAY_MS)
+  link.send('normal', 20_000, 1_000)
+  for (let kbps = 4_000; kbps < 100_000; kbps *= 2) {
+    link.shape(kbps, ONE_WAY_MS)
+    link.after(2 * ONE_WAY_MS)
+  }
+
+  link.after(2 * ONE_WAY_MS)
+  expect(link.receivedBytes.normal).toBeGreaterThan(3_800_000)
+})
+
 it('messages that await their verdicts do not hold up the next ones', () => {
   const link = new Uplink('direct', 20_000)
   let count = 0

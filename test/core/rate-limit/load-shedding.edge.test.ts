@@ -10,6 +10,7 @@ import { counters } from '../../../workers/core/metrics/counters.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { createSubprotocols, passFor } from '../../support/clients/passes.ts'
 import { newPeer } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import {
   codes,
   newAddress,
@@ -18,7 +19,7 @@ import {
   requestRoute,
 } from '../admission/gate-requests.edge.ts'
 
-beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
+beforeEach(() => void freezeClock())
 afterEach(() => vi.restoreAllMocks())
 
 describe('an overloaded isolate', () => {

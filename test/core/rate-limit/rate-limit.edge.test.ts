@@ -13,6 +13,7 @@ import { counters } from '../../../workers/core/metrics/counters.ts'
 import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../support/clients/passes.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import {
   codes,
   newAddress,
@@ -26,7 +27,7 @@ const ONE = { RATE_ADDRESS_PER_SECOND: 1 }
 let beginsAtMs = Date.now()
 beforeEach(() => {
   beginsAtMs += 60_000
-  vi.spyOn(Date, 'now').mockReturnValue(beginsAtMs)
+  freezeClock(beginsAtMs)
 })
 afterEach(() => vi.restoreAllMocks())
 

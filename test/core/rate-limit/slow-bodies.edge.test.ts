@@ -7,6 +7,7 @@ import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedd
 import worker from '../../../workers/index.ts'
 import { shedder } from '../../../workers/rate-limit/load-shedding.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { newAddress, openRoomSocket, requestRoute } from '../admission/gate-requests.edge.ts'
 
 /** Rate limits only slow this attack down, so the tests do without them. */
@@ -84,6 +85,6 @@ it('answers /health with 503 while it refuses requests for lack of capacity', as
 
   expect(await health()).toMatchObject({ http: 503, status: 'overloaded' })
 
-  vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 60_000)
+  freezeClock(Date.now() + 60_000)
   expect(await health()).toMatchObject({ http: 200, status: 'ok' })
 })

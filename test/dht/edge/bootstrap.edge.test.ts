@@ -6,6 +6,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_CACHE_MS } from '../../../protocol/dht/limits.ts'
 import { pickAcrossRegions } from '../../../workers/dht/peer-sample.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { newPeer, putRecord, signAnnouncement } from './http.edge.ts'
 
 const bootstrap = async (query = '') => (await fetchEdge(`/v1/bootstrap${query}`)).body
@@ -25,7 +26,7 @@ describe('bootstrap', () => {
   it('caches its peer sample instead of refreshing it for every request', async () => {
     const network = '?network=sampled&peers=1'
     const nowMs = Date.now()
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(nowMs)
+    const clock = freezeClock(nowMs)
     const asked = vi.spyOn(DhtShard.prototype, 'execute')
 
     try {
@@ -40,7 +41,7 @@ describe('bootstrap', () => {
       }
 
       expect(asked).toHaveBeenCalledTimes(once)
-      clock.mockReturnValue(nowMs + BOOTSTRAP_PEERS_CACHE_MS + 1)
+      clock.set(nowMs + BOOTSTRAP_PEERS_CACHE_MS + 1)
       await Promise.all([1, 2, 3].map(() => bootstrap(network)))
       expect(asked).toHaveBeenCalledTimes(2 * once)
     } finally {
@@ -62,7 +63,7 @@ describe('bootstrap', () => {
     expect(sample).toContainEqual(expect.objectContaining({ id: peerIdText(key) }))
 
     execute.mockClear().mockResolvedValue([{ kind: 'refused', reason: 'busy', retryAfterMs: 1 }])
-    vi.spyOn(Date, 'now').mockReturnValue(Date.now() + BOOTSTRAP_PEERS_CACHE_MS + 1)
+    freezeClock(Date.now() + BOOTSTRAP_PEERS_CACHE_MS + 1)
     expect(await getSample()).toEqual(sample)
     expect(execute).toHaveBeenCalled()
   })

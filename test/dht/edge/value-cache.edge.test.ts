@@ -1,10 +1,11 @@
 // Tests the data centre cache. The Worker puts a value there on its first read, so that later reads
 // need no shard. Other kinds of record are never cached there.
 
-import { describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeValue } from '../../../protocol/dht/records/record.ts'
-import { cacheIfValue, valueCacheUrl } from '../../../workers/dht/verified-requests.ts'
+import { cacheIfValue, VALUE_CACHE, valueCacheUrl } from '../../../workers/dht/verified-requests.ts'
+import { ORIGIN } from '../../support/edge/request.ts'
 import {
   fetchEdge,
   newPeer,
@@ -15,9 +16,14 @@ import {
   suite,
 } from './http.edge.ts'
 
-const cache = (caches as unknown as { readonly default: Cache }).default
+let cache: Cache
+beforeAll(async () => {
+  cache = await caches.open(VALUE_CACHE)
+})
+
 const bytesOf = async (response: Response) => new Uint8Array(await response.arrayBuffer())
-const cachedAt = (network: string, key: Uint8Array) => cache.match(valueCacheUrl(network, key))
+const cachedAt = (network: string, key: Uint8Array) =>
+  cache.match(valueCacheUrl(ORIGIN, network, key))
 
 /** Puts a value in the cache without storing it in any shard. */
 async function onlyCached(network: string, aheadMs = 600_000) {
@@ -28,7 +34,7 @@ async function onlyCached(network: string, aheadMs = 600_000) {
     'Cache-Control': 'public, max-age=600',
     'X-Expires-At': `${Date.now() + aheadMs}`,
   }
-  await cache.put(valueCacheUrl(network, key), new Response(record, { headers }))
+  await cache.put(valueCacheUrl(ORIGIN, network, key), new Response(record, { headers }))
   const path = `/v1/dht/records/${peerIdText(key)}`
 
   return { key, value, path }
@@ -84,9 +90,8 @@ it('the value cache never stores signed records', async () => {
   }
 
   expect((await fetchEdge(`/v1/dht/records/${peerIdText(name.key)}?of=value`)).status).toBe(404)
-  cacheIfValue(
-    'default',
-    name.key,
+  void cacheIfValue(
+    valueCacheUrl(ORIGIN, 'default', name.key),
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },
     Date.now(),
   )

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openDht } from '../../../client/dht/index.ts'
 import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
@@ -39,7 +39,7 @@ function watchDiscovery() {
 }
 
 async function openNode() {
-  const waypost = await connect(edge.url, { iceServers: [], webrtc: false })
+  const waypost = await connectInNode(edge.url, { iceServers: [], webrtc: false })
   onTestFinished(() => waypost.close())
 
   await (await openDht(waypost).ready).announce({ capabilities: ['work'] })

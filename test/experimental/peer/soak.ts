@@ -13,7 +13,7 @@ import { openTopic } from '../../../client/features/topics/index.ts'
 import { nodeStatus } from '../../../client/node.ts'
 import { LEASE_SECONDS } from '../../../protocol/features/node/limits.ts'
 import { TestRouter } from '../../features/node/router.ts'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import type { LongRunResult } from '../../support/long-run.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { installClock, jump } from '../../support/time/jumping-clock.ts'
@@ -49,7 +49,7 @@ export async function soak({
 
   await using edge = await startCloudEdge({ cloud: false, vars: { FEATURES: '*', NETWORKS: '*' } })
   using router = await TestRouter.start('pcp', 4_000)
-  const owner = await connect(edge.url, { identity: 'owner', directory })
+  const owner = await connectInNode(edge.url, { identity: 'owner', directory })
   const invitation = await (await openPrivateDocument(owner, 'notes').ready).members.invite('read')
   const cid = await (await openDht(owner).ready).put(randomBytes(2_000_000))
   await owner.room('owner').ready
@@ -94,7 +94,7 @@ export async function soak({
     print(`minute ${Math.round((Date.now() - startMs) / 60_000)}: ${columns.join(', ')}`)
   }
 
-  await using reader = await connect(edge.url)
+  await using reader = await connectInNode(edge.url)
   await (await openDht(reader).ready)
     .get(cid)
     .catch(({ message }) => faults.push(`content: ${message}`))
@@ -114,8 +114,8 @@ export async function soak({
  * messages on the topic.
  */
 async function visit(edge: string, directory: string, peer: string): Promise<void> {
-  await using owner = await connect(edge, { identity: 'owner', directory })
-  await using guest = await connect(edge, { tcp: false })
+  await using owner = await connectInNode(edge, { identity: 'owner', directory })
+  await using guest = await connectInNode(edge, { tcp: false })
   const [ours, theirs] = [
     await openTopic(owner, 'news').ready,
     await openTopic(guest, 'news').ready,

@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { Directory } from '../../../client/experimental/private/directory.ts'
-import { EdgeClock } from '../../../client/experimental/private/edge-clock.ts'
+import { TickClock } from '../../../client/experimental/private/tick-clock.ts'
 import type { FeatureHost } from '../../../client/host/index.ts'
 
 const TICK_MS = 1_000
@@ -28,7 +28,7 @@ it('repeats periodic work that has thrown synchronously', async () => {
     throw error
   })
 
-  new EdgeClock(host, closing.signal, TICK_MS).every(1, work)
+  new TickClock(host, closing.signal, TICK_MS).every(1, work)
   await vi.advanceTimersByTimeAsync(2.5 * TICK_MS)
   closing.abort()
 

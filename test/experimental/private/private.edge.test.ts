@@ -2,7 +2,7 @@
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env, exports } from 'cloudflare:workers'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import type { HopDirectory } from '../../../durable-objects/experimental/private/index.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -79,8 +79,8 @@ it('omits hop records that the caller already has, keeps them through hibernatio
     APPLICATION.records,
     [],
   ])
-  const clock = vi.spyOn(Date, 'now').mockReturnValue(atMs + 90_000)
-  expect((await list('quiet').finally(() => clock.mockRestore())).hops).toEqual([])
+  const clock = freezeClock(atMs + 90_000)
+  expect((await list('quiet').finally(() => clock.release())).hops).toEqual([])
   expect(
     await runInDurableObject(directoryOf('quiet'), (_, { storage }) =>
       storage.sql.exec('SELECT * FROM hops').toArray(),
@@ -91,10 +91,9 @@ it('omits hop records that the caller already has, keeps them through hibernatio
 it('returns the same hop list to everyone during a round, even if a hop changes its key and the directory hibernates', async () => {
   const [hop, startMs] = [newPeer(), Math.ceil(Date.now() / 30_000) * 30_000]
   const records = [toBase64url(new Uint8Array(HOP_RECORD_BYTES).fill(1))]
-  const clock = vi.spyOn(Date, 'now').mockReturnValue(startMs)
-  onTestFinished(() => clock.mockRestore())
+  const clock = freezeClock(startMs)
   const recordsAt = async (atMs: number) => {
-    clock.mockReturnValue(atMs)
+    clock.set(atMs)
     return (await list('round')).hops[0]?.records
   }
   await post('round', 'hops', hop, APPLICATION)
@@ -114,10 +113,10 @@ it('keeps a hop listed by its pings, but only from the autonomous system in whic
   await runInDurableObject(directoryOf('pings'), (object) => {
     const directory = object as unknown as HopDirectory
     const pastMs = Date.now() - 50_000
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(pastMs)
+    const clock = freezeClock(pastMs)
     directory.register({ id: peerIdText(stayed), asn: 64_500, country: 'NL' }, APPLICATION)
     directory.register({ id: peerIdText(moved), asn: 64_501, country: 'NL' }, APPLICATION)
-    clock.mockRestore()
+    clock.release()
   })
 
   for (const peer of [stayed, moved]) {
@@ -142,8 +141,7 @@ it('keeps a hop listed by its pings, but only from the autonomous system in whic
   const { atMs, hops } = await list('pings')
   expect(hops).toHaveLength(2)
 
-  const later = vi.spyOn(Date, 'now').mockReturnValue(atMs + 45_000)
-  onTestFinished(() => later.mockRestore())
+  freezeClock(atMs + 45_000)
   expect((await list('pings')).hops.map(({ id }) => id)).toEqual([peerIdText(stayed)])
 })
 

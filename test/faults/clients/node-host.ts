@@ -4,8 +4,8 @@
 
 import { syncBuiltinESMExports } from 'node:module'
 import net from 'node:net'
-import { connect as connectInNode } from '../../support/clients/node-client.ts'
-import { connect as connectByRelay } from '../../support/clients/relay-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
+import { connectByRelay } from '../../support/clients/relay-client.ts'
 import { record } from '../history/history.ts'
 import { directLinks } from './direct-links.ts'
 import { Host } from './host.ts'

@@ -20,7 +20,7 @@ import {
   toEndpointKey,
   tryDecodeFrame,
 } from '../../../protocol/features/connections/frames.ts'
-import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../support/clients/node-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
@@ -36,7 +36,7 @@ async function startEdge(vars = {}) {
 }
 
 async function member(edge: LocalEdge, options: NodeOptions = {}) {
-  const waypost = await connect(edge.url, { iceServers: [], ...options })
+  const waypost = await connectInNode(edge.url, { iceServers: [], ...options })
   onTestFinished(() => waypost.close())
   await configure(waypost, { roomRelays: 'on' })
   const room = await waypost.room('lobby').ready
@@ -235,7 +235,7 @@ it('accepts a request for a circuit only from its signer, through its relay, at 
 it('lets a neighbour introduce a peer only with a new request that this peer has signed', async () => {
   const edge = await startEdge()
   const [bob, mallory] = [await member(edge), await member(edge)]
-  await using stranger = await connect(edge.url, { iceServers: [] })
+  await using stranger = await connectInNode(edge.url, { iceServers: [] })
   const link = await hold(bob.waypost, mallory.id)
   await expect.poll(() => link.state, patiently).toBe('up')
 

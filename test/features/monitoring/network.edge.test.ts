@@ -3,7 +3,7 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import { roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
@@ -157,10 +157,7 @@ describe('a network with reports', () => {
 describe('hibernation, with the default reporting interval', () => {
   const status = async (network: string) => (await service.status(network)).health
   function advance(ms: number): void {
-    const now = Date.now.bind(Date)
-    const atMs = now() + ms
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(atMs)
-    onTestFinished(() => clock.mockRestore())
+    freezeClock(Date.now() + ms)
   }
 
   it('tracks joins and leaves without any client reports, while all objects hibernate', async () => {

@@ -1,7 +1,7 @@
 // Tests the /network/ routes: access control, response sizes, caching, and the event stream.
 
 import { env } from 'cloudflare:workers'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { STREAM_LIFETIME_MS } from '../../../protocol/features/monitoring/limits.ts'
@@ -9,6 +9,7 @@ import { TOPOLOGY_LINKS_MAX } from '../../../protocol/features/monitoring/topolo
 import { askWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import {
   ADMIN_TOKEN,
   asAdmin,
@@ -168,10 +169,9 @@ describe('cached responses', () => {
   })
 
   it('reloads the network health after 15 s', async () => {
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
-    onTestFinished(() => clock.mockRestore())
+    const clock = freezeClock()
     const peersAfter = async (ms: number) => {
-      clock.mockReturnValue(Date.now() + ms)
+      clock.advance(ms)
       return (await health('aging')).peers
     }
     expect(await peersAfter(0)).toBe(0)
@@ -298,16 +298,15 @@ describe('GET /network/events', () => {
         headers: { 'CF-Connecting-IP': from },
       })
     const attack = () => open('203.0.113.1')
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
-    onTestFinished(() => clock.mockRestore())
-    const advance = (ms: number) => clock.mockReturnValue(Date.now() + ms)
+    const clock = freezeClock()
+    const advance = (ms: number) => clock.advance(ms)
 
     for (const closed of [await attack(), await attack()]) {
       await closed.body?.cancel()
     }
 
     const held = [await attack(), await attack()]
-    advance(61_000)
+    advance(STREAM_LIFETIME_MS - 1)
     expect([...held, await attack()].map(({ status }) => status)).toEqual([200, 200, 429])
     expect((await open('203.0.113.2')).status).toBe(200)
     advance(STREAM_LIFETIME_MS)

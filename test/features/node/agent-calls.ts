@@ -7,7 +7,7 @@ import { type DataChannel, PeerConnection } from 'node-datachannel'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { findPeers, nodeStatus } from '../../../client/node.ts'
 import { type Load, overtake } from '../../nat/overtaking.ts'
-import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../support/clients/node-client.ts'
 import { installClock, jump } from '../../support/time/jumping-clock.ts'
 
 const CHUNK = new Uint8Array(65_536)
@@ -42,7 +42,7 @@ export const calls = {
   installClock,
   jump,
   async connect(edge: string, options: NodeOptions = {}) {
-    waypost = await connect(edge, options)
+    waypost = await connectInNode(edge, options)
     waypost.channel('chat').on('message', () => {})
     return waypost.id
   },

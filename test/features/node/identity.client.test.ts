@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('a persistent identity has the same id in the same directory, and a different id in another directory', async () => {
@@ -12,7 +12,7 @@ it('a persistent identity has the same id in the same directory, and a different
   const folders = [1, 2].map(() => mkdtempSync(join(tmpdir(), 'waypost-node-')))
   const [first = '', second = ''] = folders
   const idIn = async (directory: string) => {
-    await using waypost = await connect(edge.url, { identity: 'robot', directory })
+    await using waypost = await connectInNode(edge.url, { identity: 'robot', directory })
     return waypost.id
   }
 

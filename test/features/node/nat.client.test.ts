@@ -8,7 +8,7 @@ import { observeNat } from '../../../client/core/webrtc/node-stun.ts'
 import { interfaceHosts } from '../../../client/features/node/local-addresses.ts'
 import { RtcConnection } from '../../../client/features/node/rtc-connection.ts'
 import { nodeStatus } from '../../../client/node.ts'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import { type Mapping, StunServer } from '../../support/network/stun-server.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode } from './peers.ts'
@@ -69,7 +69,7 @@ it('shows the type of NAT and its step in the status, even if the edge names its
   })
 
   onTestFinished(() => spy.mockRestore())
-  const alice = await connect(edge.url, { webrtc: false })
+  const alice = await connectInNode(edge.url, { webrtc: false })
   onTestFinished(() => alice.close())
   const bob = await openNode(edge.url)
   for (const waypost of [alice, bob]) {

@@ -3,13 +3,13 @@
 import { expect, onTestFinished } from 'vitest'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { nodeStatus, type Transport } from '../../../client/node.ts'
-import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../support/clients/node-client.ts'
 
 /** An address at which nothing listens. */
 export const NO_EDGE = 'http://127.0.0.1:9'
 
 export async function openNode(edge: string, options: NodeOptions = {}): Promise<ReadyWaypost> {
-  const waypost = await connect(edge, { iceServers: [], ...options })
+  const waypost = await connectInNode(edge, { iceServers: [], ...options })
   onTestFinished(() => waypost.close())
   return waypost
 }

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 /** Members ping three times within this, so a short one shows sooner that they do not sweep. */
@@ -12,8 +12,8 @@ it('a room of two direct peers hibernates, and then works', async () => {
   await using edge = await startCloudEdge({
     vars: { PRESENCE_TIMEOUT_MS },
   })
-  await using ada = await connect(edge.url)
-  await using bob = await connect(edge.url)
+  await using ada = await connectInNode(edge.url)
+  await using bob = await connectInNode(edge.url)
   const atAda = await ada.room('lobby').ready
   const atBob = await bob.room('lobby').ready
   atBob.channel('echo').on('message', (message) => message)
@@ -34,7 +34,7 @@ it('a room of two direct peers hibernates, and then works', async () => {
     .poll(chatWhileHibernated, { timeout: 40_000 })
     .toEqual({ reply: 'hello', socketMessages: 0, wakeUps: 0 })
 
-  await using cy = await connect(edge.url, { relayOnly: true })
+  await using cy = await connectInNode(edge.url, { relayOnly: true })
   const atCy = await cy.room('lobby').ready
   expect(await atCy.channel('echo').request('hi', { to: bob.id })).toBe('hi')
   expect((await edge.meters()).by.wakeUps.SignalingRoom).toBe(1)

@@ -12,7 +12,7 @@ import { nodeStatus } from '../../../client/node.ts'
 import { frameHeader } from '../../../protocol/features/node/frames.ts'
 import { SILENT_SOCKETS_MAX } from '../../../protocol/features/node/limits.ts'
 import { newRoom, openClient } from '../../support/clients/clients.ts'
-import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../support/clients/node-client.ts'
 import { peeringOf } from '../../support/clients/peering.ts'
 import { comingFrom, LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode, transportsOf, viaBetween } from './peers.ts'
@@ -214,18 +214,20 @@ it('learns its public address from the edge', async () => {
 
 it('explains what is wrong with invalid options of the client', async () => {
   const { port = 0 } = nodeStatus(await openNode(edge.url))
-  await expect(connect(edge.url, { port })).rejects.toThrow(
+  await expect(connectInNode(edge.url, { port })).rejects.toThrow(
     `cannot listen on port ${port}: it is in use`,
   )
-  await expect(connect(edge.url, { port: 70_000 })).rejects.toThrow(RangeError)
-  await expect(connect(edge.url, { prot: 1 } as NodeOptions)).rejects.toThrow("Did you mean 'port'")
-  await expect(connect(edge.url, { relayOnly: true, portMapping: true })).rejects.toThrow(
+  await expect(connectInNode(edge.url, { port: 70_000 })).rejects.toThrow(RangeError)
+  await expect(connectInNode(edge.url, { prot: 1 } as NodeOptions)).rejects.toThrow(
+    "Did you mean 'port'",
+  )
+  await expect(connectInNode(edge.url, { relayOnly: true, portMapping: true })).rejects.toThrow(
     'need TCP',
   )
-  await expect(connect('/edge')).rejects.toThrow('must be an absolute URL')
+  await expect(connectInNode('/edge')).rejects.toThrow('must be an absolute URL')
 })
 
 it('passes `onSignedOut` on to the login', async () => {
   const options = { auth: `${edge.url}/login`, onSignedOut: 'no' } as unknown as NodeOptions
-  await expect(connect(edge.url, options)).rejects.toThrow('onSignedOut must be a function')
+  await expect(connectInNode(edge.url, options)).rejects.toThrow('onSignedOut must be a function')
 })

@@ -8,6 +8,7 @@ import { codeOf } from '../../support/clients/clients.ts'
 import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { newUser } from '../../support/clients/users.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { Browser, SECRETS } from './logins/login-app.ts'
 
 let edge: TestEdge
@@ -29,7 +30,7 @@ it("a stolen cookie that floods the login handler blocks nobody's login or sign-
   const statusOf = async (browser: Browser) => (await browser.ask({ action: 'connect' })).status
 
   // The handler's clock stands still, so its limit does not depend on this machine's speed.
-  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  freezeClock()
   const statuses = await Promise.all(Array.from({ length: 70 }, () => statusOf(stolen)))
 
   expect(new Set(statuses)).toEqual(new Set([200, 429]))

@@ -2,11 +2,15 @@
 // /call runs one call of `waypost/server`, for own-worker.client.test.ts.
 
 import { createBackend } from '../../../client/features/server/index.ts'
+import { deployment } from '../../../durable-objects/core/deployment.ts'
 import * as features from '../../../workers/features.ts'
 import { edgeWith } from '../../../workers/mounted-edge.ts'
 
 // A client's token is simply its user id.
-const edge = edgeWith(features)({
+const edge = edgeWith(
+  features,
+  deployment,
+)({
   authorize: ({ token }) => token !== undefined && { userId: token },
 })
 

@@ -18,7 +18,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { closeDiscarding, codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import { passFor } from '../../support/clients/passes.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { newUser, openUser, withOutage } from '../../support/clients/users.ts'
@@ -321,7 +321,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   const name = newRoom()
   const open = async (access: Access) => {
-    const waypost = await connect(proxy.url, {
+    const waypost = await connectInNode(proxy.url, {
       iceServers: [],
       webrtc: false,
       ...withAccess(access),

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { FeatureStatus } from '../../../client/core/base/status-report.ts'
 import { configure } from '../../../client/features/connections/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { connect } from '../../support/clients/node-client.ts'
+import { connectInNode } from '../../support/clients/node-client.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('five subscribers agree on one cluster and its two hubs', {
@@ -14,7 +14,7 @@ it('five subscribers agree on one cluster and its two hubs', {
   const edge = await LocalEdge.start()
   onTestFinished(() => edge.stop())
   const clients = await Promise.all(
-    Array.from({ length: 5 }, () => connect(edge.url, { iceServers: [], webrtc: false })),
+    Array.from({ length: 5 }, () => connectInNode(edge.url, { iceServers: [], webrtc: false })),
   )
   for (const waypost of clients) {
     onTestFinished(() => waypost.close())

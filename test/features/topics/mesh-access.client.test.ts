@@ -13,7 +13,7 @@ import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { encodeFrame, tryDecodeFrame } from '../../../protocol/features/connections/frames.ts'
 import { GROUP_BYTES, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
-import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../support/clients/node-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 async function connectWith(options: NodeOptions) {
-  const waypost = await connect(edge.url, { iceServers: [], webrtc: false, ...options })
+  const waypost = await connectInNode(edge.url, { iceServers: [], webrtc: false, ...options })
   onTestFinished(() => waypost.close())
 
   return waypost

@@ -12,6 +12,7 @@ import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { PLAINTEXT } from '../../../client/mail/storage.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { shiftClock } from '../../support/time/frozen-clock.ts'
 import { Thief } from '../crypto/thief.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
 
@@ -81,10 +82,9 @@ it("a thief of the sender's files reads none of its expired, unanswered mail, fr
 
   // The edge's clock cannot correct a jump of three days, so the mail expires at the sender.
   const { clock } = getFeatureHost(leader.waypost, 'mail').edge
-  const realNow = Date.now
-  const jump = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + 3 * DAY_MS)
+  const jump = shiftClock(3 * DAY_MS)
   await clock.synchronize()
-  jump.mockRestore()
+  jump.release()
   await clock.synchronize()
 
   await expect.poll(() => state.storage.list(PLAINTEXT)).toEqual([])

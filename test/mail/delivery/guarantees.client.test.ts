@@ -9,18 +9,13 @@ import { WriteBuffer } from '../../../client/host/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { shiftClock } from '../../support/time/frozen-clock.ts'
 import { anIdentity, edge, opens } from '../attacks/hostile-setup.ts'
 import { hasMailbox, type MailPeer, openMailPeer } from '../support/clients.ts'
 
 const DAY_MS = 24 * 3_600_000
 
 afterEach(() => vi.restoreAllMocks())
-
-function shiftClock(byMs: number): () => void {
-  const real = Date.now
-  const spy = vi.spyOn(Date, 'now').mockImplementation(() => real() + byMs)
-  return () => spy.mockRestore()
-}
 
 describe('mail and links', () => {
   let realEdge: LocalEdge
@@ -150,10 +145,10 @@ describe('wrong clocks', () => {
     const [alice, bob] = [await opens(), await openMailPeer(edge.url, identity)]
     await hasMailbox(bob)
     await bob.waypost.close()
-    const correctClock = shiftClock(3 * DAY_MS)
+    const clock = shiftClock(3 * DAY_MS)
     await getFeatureHost(alice.waypost, 'mail').edge.clock.synchronize()
     await alice.mail.send('from the future', { to: bob.id })
-    correctClock()
+    clock.release()
     await expect
       .poll((await openMailPeer(edge.url, identity)).messages)
       .toEqual(['from the future'])

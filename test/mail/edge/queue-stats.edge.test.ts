@@ -3,7 +3,7 @@
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { flushMetrics } from '../../../workers/features/monitoring/isolate-report.ts'
@@ -231,8 +231,7 @@ describe('cost of mailbox statistics', () => {
     await open(150)
     await evictDurableObject(metricsObject())
     expect((await current(network)).mailboxes).toBe(150)
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 30_000)
-    onTestFinished(() => clock.mockRestore())
+    freezeClock(Date.now() + 30_000)
     expect((await current(network)).mailboxes).toBe(151)
   })
 })

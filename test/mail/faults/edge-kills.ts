@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { connect } from '../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../support/clients/relay-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { CROWDED, sleep } from '../traffic/transport.ts'
@@ -284,7 +284,7 @@ async function arrive(
   for (let from = 0; from < clients; from += AT_ONCE) {
     const some = Array.from({ length: Math.min(AT_ONCE, clients - from) }, async (_, i) => {
       const identity = `person-${from + i}`
-      const waypost = await connect(edges, { identity, directory })
+      const waypost = await connectByRelay(edges, { identity, directory })
       const heard = new Map<string, number>()
       waypost.channel('chat').on('message', (what, { from }) => {
         const name = `${from.id} ${what}`

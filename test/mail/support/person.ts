@@ -4,7 +4,7 @@
 //   node test/mail/support/person.ts <url> <directory> <name> <{ peer id: first number }>
 
 import { writeSync } from 'node:fs'
-import { connect } from '../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../support/clients/relay-client.ts'
 import { reportOf } from '../../support/clients/report.ts'
 
 export type PersonEvent =
@@ -56,7 +56,7 @@ process.stdin.once('data', () => {
 async function connectWithRetry() {
   for (;;) {
     try {
-      return await connect(url, { identity: name, directory })
+      return await connectByRelay(url, { identity: name, directory })
     } catch {
       await pause(200) // The edge may be down.
     }

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { withRetries } from '../../../cli/admin-api.ts'
 import { doctor } from '../../../cli/features/doctor/index.ts'
 import type { TestEdge } from '../../../cli/test-edge.ts'
@@ -18,6 +18,7 @@ import { newOwner } from '../../mail/support/participants.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients/clients.ts'
 import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { shiftClock } from '../../support/time/frozen-clock.ts'
 import { waitOutMidnight } from '../../support/time/midnight.ts'
 import {
   ATTACKS,
@@ -122,9 +123,7 @@ async function avoidMidnight(edge: TestEdge): Promise<void> {
   }
 
   await edge.advance(untilMidnightMs)
-  const { now } = Date
-  const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + untilMidnightMs)
-  onTestFinished(() => clock.mockRestore())
+  shiftClock(untilMidnightMs)
 }
 
 /**

@@ -21,8 +21,11 @@ import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { freePort } from '../../support/servers/local-edge.ts'
 import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
 
-/** Every new isolate parses and runs the main script. This is 3% above its measured size. */
-const STARTUP_BYTES_MAX = 734_000
+/**
+ * Every new isolate parses and runs the main script. This is 3% above its measured size, of which
+ * 200 kB are one string: the OpenAPI document.
+ */
+const STARTUP_BYTES_MAX = 928_000
 
 /** The address that the stand-in gives every Worker. */
 const ADDRESS = 'https://app.ada.workers.dev'

@@ -7,13 +7,14 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
 import type { Hono } from 'hono'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { root } from '../../../scripts/paths.ts'
 import { openClient } from '../../support/clients/clients.ts'
 import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { closeErrorOf, deviceDirectory, IDENTITY_SECRET } from '../../support/clients/users.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 
 const ORIGIN = 'https://team.example'
 const TEAM = JSON.stringify({ ada: 'ada-password', bob: 'bob-password' })
@@ -92,8 +93,8 @@ describe.each([
     [lifetimeDays - 1, 200],
     [lifetimeDays + 1, 401],
   ])('answers a cookie that is %i days old with %i', async (ageDays, status) => {
-    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - ageDays * DAY_MS)
-    const login = await logIn(apps[name], 'ada').finally(() => clock.mockRestore())
+    const clock = freezeClock(Date.now() - ageDays * DAY_MS)
+    const login = await logIn(apps[name], 'ada').finally(() => clock.release())
 
     expect(await askHandler(apps[name], sessionOf(login))).toBe(status)
   })

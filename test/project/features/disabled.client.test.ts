@@ -11,7 +11,7 @@ import { openPrivateRoutes } from '../../../client/experimental/private/index.ts
 import { openAgreement } from '../../../client/features/agreement/index.ts'
 import { openDocument, openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { connect } from '../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../support/clients/relay-client.ts'
 import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 let edge: TestEdge
@@ -26,12 +26,16 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   const refusal = naming('NETWORKS = "staging"')
   const directory = mkdtempSync(join(tmpdir(), 'waypost-disabled-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
-  await using waypost = await connect(edge.url, { network: 'staging', identity: 'ada', directory })
+  await using waypost = await connectByRelay(edge.url, {
+    network: 'staging',
+    identity: 'ada',
+    directory,
+  })
   await expect.soft(waypost.room('lobby').ready).rejects.toMatchObject(refusal)
   await expect
     .soft((await openDht(waypost).ready).put(new Uint8Array(1)))
     .rejects.toMatchObject(refusal)
-  await using other = await connect(edge.url)
+  await using other = await connectByRelay(edge.url)
   await expect
     .soft(waypost.channel('mail').send('hello', { to: other.id }))
     .rejects.toMatchObject(refusal)
@@ -43,7 +47,7 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
 })
 
 it('refuses agreements and private routes, and shows the setting that would enable them', async () => {
-  await using waypost = await connect(edge.url)
+  await using waypost = await connectByRelay(edge.url)
   const room = await waypost.room('lobby').ready
   await expect
     .soft(openAgreement(room).ready)

@@ -131,11 +131,11 @@ it.each(['websocket', 'http'])(
     import { getFeatureHost } from './client/host/index.ts'
     import { openPrivateDocument } from './client/features/documents/index.ts'
     import { openTopic } from './client/features/topics/index.ts'
-    import { connect } from './test/support/clients/relay-client.ts'
+    import { connectByRelay } from './test/support/clients/relay-client.ts'
     import { TokenEndpoint } from './test/support/clients/tokens.ts'
     const [url, directory, name] = process.argv.slice(1)
     const endpoint = new TokenEndpoint(200)
-    const waypost = await connect(url, { token: endpoint.token, identity: 'bob', directory })
+    const waypost = await connectByRelay(url, { token: endpoint.token, identity: 'bob', directory })
     await openAgreement(await waypost.room('vote').ready).ready
     await openTopic(waypost, 'news').ready
     const notes = await openPrivateDocument(waypost, 'notes').ready

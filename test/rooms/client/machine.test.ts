@@ -16,7 +16,7 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { EdgeClock } from '../../../protocol/rooms/client/edge-clock.ts'
+import { RoomClock } from '../../../protocol/rooms/client/room-clock.ts'
 import { WINDOW_MESSAGES } from '../../../protocol/rooms/client/send-queue.ts'
 import {
   KEEP_ALIVE_MS,
@@ -732,7 +732,7 @@ describe('the edge’s clock', () => {
   const OFFSET_MS = 1_700_000_000_000
 
   it('is exact on a symmetric connection, even if some answers are delayed', () => {
-    const clock = new EdgeClock()
+    const clock = new RoomClock()
     clock.reset(OFFSET_MS, 400)
     clock.onPinged(1_000)
     clock.onAnswer(1_080, OFFSET_MS + 1_040)
@@ -743,7 +743,7 @@ describe('the edge’s clock', () => {
   })
 
   it('does not go backwards when another server’s clock is behind', () => {
-    const clock = new EdgeClock()
+    const clock = new RoomClock()
     clock.reset(OFFSET_MS, 0)
     const before = clock.read(1_000)
     clock.reset(OFFSET_MS + 500, 1_000)

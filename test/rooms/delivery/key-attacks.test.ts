@@ -301,6 +301,19 @@ describe('after a member has gone', () => {
       expect(grantsTo(ada)).toMatchObject([{ isWhole: true }])
     }
   })
+
+  it('a late frame of its own does not make us keep its key for good', async () => {
+    const { keys, clock, give, ask, grantsTo } = enterRoom({ others: '' })
+    const { id, grant } = createKey('own', { readers: ['mallory', 'own', 'ada'] })
+    await give(mallory, [{ ...grant, usableMs: 0 }])
+    keys.remove(mallory, LEFT_AT_MS, { isBanned: false })
+    await atOnce(keys.find(id, mallory, 'messages'))
+
+    clock.nowMs += RETENTION_MS + 1
+    await ask(ada, [id])
+
+    expect(grantsTo(ada)).toEqual([])
+  })
 })
 
 it.each([

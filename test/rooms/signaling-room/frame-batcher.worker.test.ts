@@ -8,11 +8,7 @@ import { packMessages } from '../../../protocol/core/wire/batch.ts'
 
 function newMember() {
   const received: Uint8Array[] = []
-  const socket = { readyState: 1, send: (message: Uint8Array) => received.push(message) }
-  const connection = {
-    socket,
-    outbox: new MemberOutbox(socket as unknown as WebSocket),
-  } as unknown as Connection
+  const connection = { outbox: new MemberOutbox((message) => received.push(message)) } as Connection
 
   return { connection, received }
 }
@@ -35,7 +31,7 @@ it("does not give a member another member's batch that begins with the same broa
 
 it('sends a large room’s frames in rounds, but holds back no frame for a single member', async () => {
   const members = Array.from({ length: 1_000 }, newMember)
-  const all = new Map(members.map(({ connection }) => [connection.socket, connection]))
+  const all = new Map(members.map(({ connection }) => [{}, connection]))
   const batcher = new FrameBatcher({ bySocket: all } as unknown as Connections, vi.fn())
   const [ada, bob] = [members[0]!, members[1]!]
   const [first, second, third, forAda] = [2, 3, 4, 5].map((type) => Uint8Array.of(type))

@@ -5,7 +5,7 @@
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { EdgeObject } from '../../../durable-objects/core/edge-object.ts'
+import { deployment } from '../../../durable-objects/core/deployment.ts'
 import type { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
@@ -17,7 +17,7 @@ import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 
 // Test the room without its features, because the blacklist would ban the attackers after fifty
 // malformed frames.
-EdgeObject.features.length = 0
+deployment.features.length = 0
 
 const SEED = 'waypost 2026-11'
 const ATTACKERS = 4

@@ -9,7 +9,7 @@ import {
   type ReadyWaypost,
   WaypostError,
 } from '../../../client/index.ts'
-import { connect, type NodeOptions } from './relay-client.ts'
+import { connectByRelay, type NodeOptions } from './relay-client.ts'
 
 const clients: ReadyWaypost[] = []
 
@@ -26,7 +26,7 @@ export async function openClient(
   edge: string | readonly string[],
   options?: NodeOptions,
 ): Promise<ReadyWaypost> {
-  const waypost = await connect(edge, options)
+  const waypost = await connectByRelay(edge, options)
   clients.push(waypost)
   return waypost
 }

@@ -7,7 +7,7 @@ import { firstAttempt } from './first-attempt.ts'
 export type NodeOptions = Omit<AllOptions, 'edge'>
 
 /** Resolves once the client is ready, and rejects if its first attempt to start fails. */
-export async function connect(
+export async function connectInNode(
   edge: AllOptions['edge'],
   options?: NodeOptions,
 ): Promise<ReadyWaypost> {

@@ -1,10 +1,11 @@
 // Tests for the rules that apply to all compatibility servers. Each server's edge tests run them.
 
 import { exports } from 'cloudflare:workers'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { createToken } from '../../../client/core/login/create-token.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { TOKEN_SECRET } from '../clients/tokens.ts'
+import { freezeClock } from '../time/frozen-clock.ts'
 import { administered, asAdmin } from './admin.ts'
 import { Metrics } from './metrics.ts'
 
@@ -57,8 +58,8 @@ async function closeReason(...args: Parameters<typeof open>): Promise<string> {
 }
 
 export async function later<Result>(ms: number, run: () => Promise<Result>): Promise<Result> {
-  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + ms)
-  return run().finally(() => clock.mockRestore())
+  const clock = freezeClock(Date.now() + ms)
+  return run().finally(() => clock.release())
 }
 
 export function testCompatRules(route: CompatRoute): void {

@@ -6,6 +6,7 @@ import { onTestFinished, vi } from 'vitest'
 
 export interface FrozenClock {
   advance(ms: number): void
+  set(atMs: number): void
   /** Returns to the real time before the test has finished. */
   release(): void
 }
@@ -19,6 +20,23 @@ export function freezeClock(atMs = Date.now()): FrozenClock {
     advance(ms) {
       now.mockReturnValue(Date.now() + ms)
     },
+    set(toMs) {
+      now.mockReturnValue(toMs)
+    },
     release,
   }
+}
+
+const realNow = Date.now
+
+/**
+ * Sets the date this far ahead of the real one, but lets it run. A real client needs that, because
+ * it takes a date that stands still for one that is being changed.
+ */
+export function shiftClock(aheadMs: number): Pick<FrozenClock, 'release'> {
+  const now = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + aheadMs)
+  const release = () => now.mockRestore()
+  onTestFinished(release)
+
+  return { release }
 }

@@ -218,3 +218,10 @@ export const auditRoute: Route = route({
     return c.json({ entries })
   },
 })
+
+/** The refusals of `refuseUnlessAdmin` by status, for the declaration of a route that calls it. */
+export const ADMIN_ERRORS = {
+  401: ['admin-missing'],
+  403: ['admin-wrong'],
+  501: ['admin-off'],
+}

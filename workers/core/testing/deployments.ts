@@ -55,8 +55,12 @@ export class Deployments {
     return this.#version
   }
 
-  /** All Durable Objects of a deployment start in the same isolate. */
-  get objectIsolate(): Isolate {
+  /** Returns the isolate in which a Durable Object starts or wakes. */
+  chooseObjectIsolate(): Isolate {
+    if (this.#options.isolatePerWake) {
+      return this.#newIsolate()
+    }
+
     this.#objectIsolate ??= this.#newIsolate()
     return this.#objectIsolate
   }

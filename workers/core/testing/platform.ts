@@ -72,7 +72,7 @@ export class Platform implements Controls, Housekeeping {
   objectClass(binding: string): unknown {
     const className = this.#options.classes[binding] ?? ''
     const currentCode = () => {
-      const { module, env } = this.#deployments.objectIsolate
+      const { module, env } = this.#deployments.chooseObjectIsolate()
       const Class = module[className] as ObjectClass
 
       return { className, binding, Class, env, version: this.#deployments.version }

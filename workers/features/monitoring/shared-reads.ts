@@ -4,6 +4,7 @@
 // arrive while it loads. It is also shared with the other isolates of a data centre.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { isDiskNearlyFull } from '../../../protocol/core/edge/allowance/disk-state.ts'
 import { findDiskRefusal } from '../../../protocol/core/edge/allowance/full-disk.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import { judgeWithoutService, type Verdict } from '../../../protocol/core/edge/verdict.ts'
@@ -29,12 +30,6 @@ export const CACHE_LIFETIME_MS = 15_000
 const LIFETIMES_PER_REPORT_PERIOD = 12
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const RESPONSES_MAX = 64
-/**
- * The Free plan allows a request 50 calls of the Cache API and `fetch()` together, and each load
- * makes up to two. After this many loads, a request therefore bypasses the Cache API. Only an event
- * stream lives long enough for that, and its later loads are still shared within the isolate.
- */
-const CACHED_LOADS_MAX = 20
 
 /** An uptime monitor gives up after several seconds, and should get an answer before that. */
 const VERDICT_TIMEOUT_MS = 5_000
@@ -44,7 +39,6 @@ const LIFETIMES_PER_VERDICT = 2
 /** This has a cache of its own, so that requests for many networks cannot evict it. */
 const verdicts = new SharedLoads<Verdict>('the metrics service', 1)
 const responses = new SharedLoads<unknown>('the metrics service', RESPONSES_MAX)
-const loadsByRequest = new WeakMap<EdgeContext, number>()
 
 /**
  * Returns the maximum age of a cached response. The maximum is lower if the reporting period is
@@ -70,7 +64,7 @@ export function getVerdict(c: EdgeContext, { mayBeCached = true } = {}): Promise
 
 async function requestVerdict(c: EdgeContext): Promise<Verdict> {
   // The operator should hear of a nearly full disk before a user is refused.
-  const problem = findQuotaProblem(findDiskRefusal('edge', { bytes: 1 }))
+  const problem = findQuotaProblem(findDiskRefusal({ isDiskNearlyFull }, 'edge', { bytes: 1 }))
   if (problem !== undefined) {
     counters.callLog.recordRefusal({ problem, atMs: Date.now() })
   }
@@ -108,17 +102,6 @@ export async function getCached<T>(
   load: () => Promise<T>,
 ): Promise<T> {
   const maxAgeMs = cacheLifetimeMs(c)
-  const response = await responses.get(key, maxAgeMs, async () =>
-    countLoad(c) > CACHED_LOADS_MAX
-      ? { atMs: Date.now(), value: await load() }
-      : loadThroughCache(c.req.url, key, maxAgeMs, load),
-  )
-  return response as T
-}
-
-/** Returns how many loads this request has made, including this one. */
-function countLoad(c: EdgeContext): number {
-  const loads = (loadsByRequest.get(c) ?? 0) + 1
-  loadsByRequest.set(c, loads)
-  return loads
+  const loadShared = () => loadThroughCache(c.req.url, key, maxAgeMs, load)
+  return (await responses.get(key, maxAgeMs, loadShared)) as T
 }

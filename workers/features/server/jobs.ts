@@ -11,17 +11,15 @@ import {
   type JobResult,
 } from '../../../protocol/features/server/jobs.ts'
 import type { EdgeContext, Env, Namespace, Stub } from '../../core/feature.ts'
+import { allowLongCalls } from '../../routing/object-calls.ts'
 
 interface BackendEnv extends Env {
   readonly BACKENDS: Namespace<Stub<BackendMember>>
 }
 
-/**
- * Passes an encoded job to the object, and resolves to its encoded outcome. A job waits for other
- * objects and for peers, so the usual timeout and circuit breaker of a call do not apply.
- */
+/** Passes an encoded job to the object, and resolves to its encoded outcome. */
 export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array> {
-  const { BACKENDS } = c.get('unguardedEnv') as BackendEnv
+  const { BACKENDS } = allowLongCalls(c.env) as BackendEnv
   const name = roomObjectName(c.get('network'), 'backend')
 
   return BACKENDS.getByName(name, inOwnRegion(c.env)).run(job)

@@ -70,7 +70,7 @@ export function openFeed(roomOrDocument: object, name: string, options: FeedOpti
     if (state !== 'closed') {
       feed.showState()
     } else if (hasLostAccess(error)) {
-      feed
+      void feed
         .refusePending(error)
         .catch(reportUncaught)
         .then(() => handle.close(error))

@@ -2,7 +2,7 @@
 // to delete a row or to open a database, so on a disk that is really full, nothing would work.
 //
 // The command watches the disk (cli/serve/disk-watch.ts), and reports to the Worker's wrapper
-// (workers/self-hosted.ts). There, the Worker and all of its objects share one isolate.
+// (workers/self-hosted.ts).
 
 import { isAccount, type Payer, splitAccount } from './payer.ts'
 import { quotaError } from './quota.ts'
@@ -10,17 +10,18 @@ import { quotaError } from './quota.ts'
 /** A report has this in place of a client's address, which no client can choose. */
 export const DISK_REPORTER = 'disk-watch'
 
-let isNearlyFull = () => false
-
-/** The Worker calls this as it loads. */
-export function setDiskCheck(check: () => boolean): void {
-  isNearlyFull = check
+export interface Disk {
+  isDiskNearlyFull(): boolean
 }
 
 /** Writes that add no bytes go on, as do those that delete a document or end someone's access. */
-export function findDiskRefusal(payer: Payer, cost: { readonly bytes: number }): Error | undefined {
+export function findDiskRefusal(
+  disk: Disk,
+  payer: Payer,
+  cost: { readonly bytes: number },
+): Error | undefined {
   const mayUseReserve = isAccount(payer) && splitAccount(payer).purpose === 'recovery'
-  const isRefused = isNearlyFull() && cost.bytes > 0 && !mayUseReserve
+  const isRefused = disk.isDiskNearlyFull() && cost.bytes > 0 && !mayUseReserve
 
   return isRefused ? quotaError("the edge's disk is nearly full") : undefined
 }

@@ -26,7 +26,7 @@ import {
   type Refill,
   utcDayNumber,
 } from './account.ts'
-import { findDiskRefusal } from './full-disk.ts'
+import { type Disk, findDiskRefusal } from './full-disk.ts'
 import { ADVANCE_MAX, LEDGER_OBJECTS } from './limits.ts'
 import { isAccount, type PackedAccount, type Payer, splitAccount } from './payer.ts'
 import { findQuotaProblem, quotaError } from './quota.ts'
@@ -67,7 +67,7 @@ export class PaymentDue extends Error {
   }
 }
 
-export interface PaymentsHost {
+export interface PaymentsHost extends Disk {
   nowMs(): number
   /** Settles like the draw, unless that takes longer than `ms`. */
   withDeadline(drawing: Promise<Draw>, ms: number, onTimeout: () => never): Promise<Draw>
@@ -107,7 +107,7 @@ export class Payments {
    * the ledger fails.
    */
   pay(payer: Payer, cost: Cost): Promise<void> {
-    const diskRefusal = findDiskRefusal(payer, cost)
+    const diskRefusal = findDiskRefusal(this.#host, payer, cost)
     if (diskRefusal !== undefined) {
       return Promise.reject(diskRefusal)
     }
@@ -170,7 +170,7 @@ export class Payments {
 
   /** Calls `Account.drawForUpload`. The parts of a file are too large for an advance to help. */
   payForUpload(payer: Payer, remaining: Cost, cost: Cost | undefined): Promise<unknown> {
-    const diskRefusal = findDiskRefusal(payer, remaining)
+    const diskRefusal = findDiskRefusal(this.#host, payer, remaining)
     if (diskRefusal !== undefined) {
       return Promise.reject(diskRefusal)
     }
@@ -199,7 +199,7 @@ export class Payments {
     const charge: Charge = (payer, cost) => {
       releaseHeld()
 
-      const diskRefusal = findDiskRefusal(payer, cost)
+      const diskRefusal = findDiskRefusal(this.#host, payer, cost)
       if (diskRefusal !== undefined) {
         throw diskRefusal
       }

@@ -3,7 +3,7 @@
 
 import { env } from 'cloudflare:workers'
 import fc from 'fast-check'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
@@ -39,6 +39,7 @@ import {
   refusedFor,
   upgrade,
 } from '../../../support/edge/socket.ts'
+import { freezeClock, shiftClock } from '../../../support/time/frozen-clock.ts'
 import { banPeer, findListing, unbanPeer } from './listings.edge.ts'
 
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }
@@ -104,13 +105,12 @@ describe('a peer that an administrator has banned', () => {
         reason: 'flooding',
         untilMs: null,
       })
-      const now = Date.now.bind(Date)
-      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + LONG_COPY_AGE_MS)
+      const clock = shiftClock(LONG_COPY_AGE_MS)
       home.send({ kind: 'ack', ids: [] })
       expect(await home.closing()).toMatchObject(BLACKLISTED)
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
       expect(await refusedFor(mallory)).toMatchObject({ code: 'blacklisted', closed: BLACKLISTED })
-      clock.mockRestore()
+      clock.release()
       await alice.nextMember('revoked')
       const again = await MailSocket.owner(owner)
       expect(await again.closing()).toMatchObject(BLACKLISTED)
@@ -127,9 +127,7 @@ describe('a peer that an administrator has banned', () => {
     // This bans the peer without notifying the room, as happens when another object reports the
     // peer.
     await blacklistClient(env as never, network).ban(peer, { reason: 'flooding', untilMs: null })
-    const now = Date.now.bind(Date)
-    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + SHORT_COPY_AGE_MS)
-    onTestFinished(() => clock.mockRestore())
+    shiftClock(SHORT_COPY_AGE_MS)
 
     for (let n = 0; n < MESSAGES_PER_CHECK; n++) {
       alice.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
@@ -230,7 +228,7 @@ describe('a peer that commits offences', () => {
 
       // The clock is frozen, so that even on a slow machine all messages arrive within the same
       // second.
-      const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+      const clock = freezeClock()
       for (let n = 0; n < 1_010; n++) {
         mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
       }
@@ -249,7 +247,7 @@ describe('a peer that commits offences', () => {
       // room now knows of the ban.
       expect(await enters()).toBe('blacklisted')
       expect(await enters()).toBe('blacklisted')
-      clock.mockRestore()
+      clock.release()
     })
   })
 

@@ -5,6 +5,7 @@ import { codes, newAddress, requestRoute } from '../../../core/admission/gate-re
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../../support/clients/passes.ts'
 import { newPeer } from '../../../support/edge/socket.ts'
+import { freezeClock } from '../../../support/time/frozen-clock.ts'
 import { findListing } from './listings.edge.ts'
 
 // No other limit may refuse the requests before the peer's own does.
@@ -18,7 +19,7 @@ afterEach(() => vi.restoreAllMocks())
 
 it('refuses a peer that exceeds its request rate hundreds of times, but does not ban it', () =>
   deployedWith(limits, async () => {
-    vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+    freezeClock()
     const peer = newPeer()
     const from = newAddress()
     const headers = { Authorization: `Bearer ${await passFor(peer)}` }

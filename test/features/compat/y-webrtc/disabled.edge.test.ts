@@ -3,7 +3,7 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished } from 'vitest'
-import { EdgeObject } from '../../../../durable-objects/core/edge-object.ts'
+import { deployment } from '../../../../durable-objects/core/deployment.ts'
 import { yWebrtc } from '../../../../durable-objects/features/compat/y-webrtc/index.ts'
 import { compatClient } from '../../../support/edge/compat-client.ts'
 
@@ -12,8 +12,8 @@ const { COMPAT_OBJECTS } = env as unknown as { COMPAT_OBJECTS: DurableObjectName
 it('closes a leftover socket', async () => {
   const { socket, closed } = await compatClient('y-webrtc?network=retired')
 
-  EdgeObject.features.splice(EdgeObject.features.indexOf(yWebrtc), 1)
-  onTestFinished(() => void EdgeObject.features.push(yWebrtc))
+  deployment.features.splice(deployment.features.indexOf(yWebrtc), 1)
+  onTestFinished(() => void deployment.features.push(yWebrtc))
   await evictDurableObject(COMPAT_OBJECTS.getByName('retired/y-webrtc/hub'))
 
   socket.send(JSON.stringify({ type: 'subscribe', topics: ['notes'] }))

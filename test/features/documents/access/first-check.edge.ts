@@ -1,7 +1,7 @@
 // An edge that holds back the checks of new sockets' tokens, for first-check.client.test.ts. The
 // route /checks?answer= decides them, and `held` makes them wait.
 
-import { EdgeObject } from '../../../../durable-objects/core/edge-object.ts'
+import { deployment } from '../../../../durable-objects/core/deployment.ts'
 import type { TokenStatus } from '../../../../protocol/core/access/revocation.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import edge from '../../../../workers/index.ts'
@@ -10,7 +10,7 @@ const POLL_MS = 10
 
 let answer: TokenStatus | 'held' = 'valid'
 
-EdgeObject.features.unshift({
+deployment.features.unshift({
   name: 'held checks',
   // An object cannot await a promise that another request resolves, so it polls.
   async checkToken() {

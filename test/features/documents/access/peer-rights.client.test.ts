@@ -18,7 +18,7 @@ import { DOCUMENT_SCOPE } from '../../../../protocol/core/access/access.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { cheapenPasswords } from '../../../support/clients/cheap-passwords.ts'
 import { closeDiscarding, newRoom } from '../../../support/clients/clients.ts'
-import { connect, type NodeOptions } from '../../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../../support/clients/node-client.ts'
 import { peeringOf } from '../../../support/clients/peering.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
 import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
@@ -70,7 +70,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
   })
 
   for (const options of users) {
-    const peer = await connect(proxy.url, { iceServers: [], webrtc: false, ...options })
+    const peer = await connectInNode(proxy.url, { iceServers: [], webrtc: false, ...options })
     peers.push(peer)
     await peer.room(name).ready
   }
@@ -209,7 +209,9 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
   await met
   isRevoked = true
   await expect.poll(() => revoked.error?.code).toBe('not-allowed')
-  await expect.poll(() => seesInDocumentRoom(peers[0], peers[3])).toBe(false)
+  await expect
+    .poll(() => peers.slice(0, 3).some((peer) => seesInDocumentRoom(peer, peers[3])))
+    .toBe(false)
   await loseEdge(proxy, teacher, author, reader)
   body(reader).insert(0, 'READER ')
   body(revoked).insert(0, 'REVOKED ')

@@ -14,7 +14,7 @@ import {
   documentId,
 } from '../../../../protocol/features/documents/crypto/document-id.ts'
 import { closeDiscarding } from '../../../support/clients/clients.ts'
-import { connect, type NodeOptions } from '../../../support/clients/node-client.ts'
+import { connectInNode, type NodeOptions } from '../../../support/clients/node-client.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { body, rawSocket, saved, shows, text } from '../helpers.ts'
@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 async function client(options: NodeOptions) {
-  const waypost = await connect(edge.url, { relayOnly: true, ...options })
+  const waypost = await connectInNode(edge.url, { relayOnly: true, ...options })
   onTestFinished(() => closeDiscarding(waypost))
   return waypost
 }

@@ -16,7 +16,7 @@ import {
   type PrivateDocument,
 } from '../../../../client/features/documents/index.ts'
 import { createToken } from '../../../../client/features/server/index.ts'
-import { connect } from '../../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../../support/clients/relay-client.ts'
 import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 import { installClock, jump } from '../../../support/time/jumping-clock.ts'
 
@@ -32,7 +32,7 @@ installClock()
 
 function logIn(userId: string) {
   const token = () => createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now()) })
-  return connect(edge.url, { token, identity: userId, directory })
+  return connectByRelay(edge.url, { token, identity: userId, directory })
 }
 
 /** Waits until the clients and the edge have finished the work that is due. */

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { openFeed } from '../../../../client/features/documents/feeds/index.ts'
 import { findTag } from '../../../../protocol/features/documents/feeds/posts.ts'
-import { connect } from '../../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../../support/clients/relay-client.ts'
 import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
 import type { LongRun } from '../../../support/long-run.ts'
 import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
@@ -55,7 +55,7 @@ async function joinChat(url: string, userId: string) {
   }
 
   try {
-    const waypost = await connect(url, { ...withAccess({ userId }), features: [] })
+    const waypost = await connectByRelay(url, { ...withAccess({ userId }), features: [] })
     const feed = await openFeed(await waypost.room('team').ready, 'general').ready
     return { feed, traffic, [Symbol.asyncDispose]: () => waypost.close() }
   } finally {

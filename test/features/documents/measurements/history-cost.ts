@@ -9,7 +9,7 @@ import { openPrivateDocument } from '../../../../client/features/documents/index
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
 import { isCheckpointDue } from '../../../../protocol/features/documents/compaction.ts'
 import { HOUR, MINUTE, SECOND, startTeam } from '../../../sim/clients/team.ts'
-import { connect } from '../../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../../support/clients/relay-client.ts'
 import type { LongRun } from '../../../support/long-run.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { downloadByUrl } from '../reader/main.ts'
@@ -97,7 +97,7 @@ export const opening: LongRun = {
     await using stack = new AsyncDisposableStack()
     const edge = stack.adopt(await LocalEdge.start(), (each) => each.stop())
     const folder = stack.use(mkdtempDisposableSync(join(tmpdir(), 'waypost-opening-')))
-    const writer = stack.use(await connect(edge.url))
+    const writer = stack.use(await connectByRelay(edge.url))
     const notes = await openPrivateDocument(writer, 'post').ready
 
     const bursts = loadTrace(seed)
@@ -129,7 +129,7 @@ export const opening: LongRun = {
       const secret = crypto.getRandomValues(new Uint8Array(32))
       const identity = { name: 'bob', secret: () => secret }
       const login = (name: string) =>
-        connect(edge.url, { identity, directory: join(folder.path, `${name}${device}`) })
+        connectByRelay(edge.url, { identity, directory: join(folder.path, `${name}${device}`) })
       const laptop = await login('laptop')
       await openPrivateDocument(laptop, url).ready
       await laptop.close()

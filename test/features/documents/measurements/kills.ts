@@ -13,7 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { BrowserContext, Page } from 'playwright-core'
 import { openDocument } from '../../../../client/features/documents/index.ts'
 import { cheapNodeIdsBundled } from '../../../support/clients/cheap-node-ids.ts'
-import { connect } from '../../../support/clients/relay-client.ts'
+import { connectByRelay } from '../../../support/clients/relay-client.ts'
 import type { LongRun } from '../../../support/long-run.ts'
 import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
 import { TestBrowser } from '../../../support/pages/browser.ts'
@@ -128,7 +128,7 @@ class KilledDocument {
 
   async checkEdge(): Promise<void> {
     const expected = [...this.claimed.edge]
-    await using waypost = await connect(this.#stage.edge.url)
+    await using waypost = await connectByRelay(this.#stage.edge.url)
     const notes = await openDocument(waypost.room(this.#name, { password: PASSWORD })).ready
     for (let waitedMs = 0; notes.state !== 'online' && waitedMs < 60_000; waitedMs += 20) {
       await sleep(20)

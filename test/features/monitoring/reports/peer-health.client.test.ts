@@ -21,7 +21,7 @@ import { type Endpoint, getFeatureHost } from '../../../../client/host/index.ts'
 import type { NetworkHealth, QueueStats } from '../../../../protocol/features/monitoring/health.ts'
 import type { findPeer, Topology } from '../../../../protocol/features/monitoring/topology.ts'
 import { codeOf, openClient } from '../../../support/clients/clients.ts'
-import { connect } from '../../../support/clients/node-client.ts'
+import { connectInNode } from '../../../support/clients/node-client.ts'
 import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 interface Span {
@@ -162,7 +162,7 @@ it('shows a link between two groups', async () => {
   const network = 'groups'
   const [east, west] = ['waypost/group/east', 'waypost/group/west']
   const subscribe = async (home: string, temporary?: string) => {
-    const waypost = await connect(edge.url, { network, iceServers: [] })
+    const waypost = await connectInNode(edge.url, { network, iceServers: [] })
     onTestFinished(() => waypost.close())
 
     const endpoints: Endpoint[] = []
@@ -194,7 +194,7 @@ it('shows the links of a topic mesh in the health, the topology and each peer', 
   const ids: string[] = []
 
   for (let count = 0; count < 3; count++) {
-    const waypost = await connect(edge.url, { network, iceServers: [] })
+    const waypost = await connectInNode(edge.url, { network, iceServers: [] })
     onTestFinished(() => waypost.close())
     await openTopic(waypost, 'news').ready
     ids.push(waypost.id)

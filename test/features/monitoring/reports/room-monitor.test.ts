@@ -88,26 +88,6 @@ describe('reports to the metrics service', () => {
     expect([1, 1.5, 2].map((at) => isDueAfterRefusal(at * EVERY_MS))).toEqual([true, false, true])
   })
 
-  it('lets joins share a summary for 30 s, even if the room hibernates meanwhile', () => {
-    const { watch, members } = room(4)
-    watch.takeSummary(members.slice(0, 1), 0)
-    expect([2, 3, 4].map((size) => watch.recordJoin(size, 1_000))).toEqual([true, false, false])
-
-    const woken = new RoomMonitor(EVERY_MS)
-    woken.restoreNote(100, JSON.parse(JSON.stringify(watch.createNoteWithRoomState(100))))
-    expect([29_999, 30_000].map((atMs) => woken.claimDueSummary(4, atMs))).toEqual([false, true])
-
-    woken.takeSummary(members, 30_000)
-    expect(woken.claimDueSummary(4, 60_000)).toBe(false)
-    expect(woken.recordJoin(5, 60_000)).toBe(true)
-  })
-
-  it('reports every join at once if the period is short', () => {
-    const watch = new RoomMonitor(5_000)
-    watch.takeSummary(room(9).members, 0)
-    expect(watch.recordJoin(10, 1)).toBe(true)
-  })
-
   it('keeps routine counts until a member leaves', () => {
     const { watch, members } = room(3)
     watch.receive(100, 'weur', { ...SILENT, isRoutine: true, delivered: 1 }, 0)

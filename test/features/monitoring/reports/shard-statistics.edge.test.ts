@@ -11,6 +11,7 @@ import { newPeer, putValue, randomBytes } from '../../../dht/edge/http.edge.ts'
 import { askShard, shardObject } from '../../../dht/edge/shard-objects.edge.ts'
 import { keyOf, peerOf, signedOf, valueRecord } from '../../../dht/records/sample-records.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
+import { shiftClock } from '../../../support/time/frozen-clock.ts'
 import { findListing } from '../../admin/blacklist/listings.edge.ts'
 import { metricsObject, service } from '../network.edge.ts'
 
@@ -31,8 +32,7 @@ describe('DHT statistics', () => {
       }),
     )
 
-    const now = Date.now.bind(Date)
-    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + 61_000)
+    const clock = shiftClock(61_000)
     const get = (at: number) => ({ kind: 'get', key: keyOf(at, '0101') }) as const
     const ended = { ...put(4, '0101'), record: valueRecord(keyOf(4, '0101'), { ttlSeconds: 0 }) }
     const moved = get(5)
@@ -50,7 +50,7 @@ describe('DHT statistics', () => {
         }),
       )
     } finally {
-      clock.mockRestore()
+      clock.release()
     }
   })
 
@@ -77,13 +77,12 @@ describe('DHT statistics', () => {
     const [network, prefix] = ['dht-looked-at', '0011']
     const get = { kind: 'get', key: keyOf(1, prefix) } as const
     await askShard(network, prefix, get)
-    const now = Date.now.bind(Date)
-    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + READS_REPORTED_AFTER_MS)
+    const clock = shiftClock(READS_REPORTED_AFTER_MS)
     await askShard(network, prefix, get)
     await eventually(async () =>
       expect((await health(network)).dht).toMatchObject({ shards: 0, gets: 2 }),
     )
-    clock.mockRestore()
+    clock.release()
   })
 })
 

@@ -15,7 +15,7 @@ import {
 } from '../../../../client/users.ts'
 import { codeOf } from '../../../support/clients/clients.ts'
 import { connect } from '../../../support/clients/connect.ts'
-import { connect as connectNode } from '../../../support/clients/node-client.ts'
+import { connectInNode } from '../../../support/clients/node-client.ts'
 import { reportOf } from '../../../support/clients/report.ts'
 import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
@@ -242,7 +242,7 @@ describe('a page load', () => {
   it('works with `waypost/node`', async () => {
     const { auth, directory, session } = await loggedIn(newUser())
 
-    await using waypost = await connectNode(edge.url, {
+    await using waypost = await connectInNode(edge.url, {
       auth,
       directory,
       tcp: false,

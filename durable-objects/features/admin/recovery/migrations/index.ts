@@ -1,6 +1,6 @@
 // Written by `npm run migrations`.
 
-/// <reference path="../../../../sql.d.ts" />
+/// <reference path="../../../../text-modules.d.ts" />
 import step0 from './0000_recovery.sql'
 
 export const migrations = { name: 'admin/recovery', steps: [step0] }

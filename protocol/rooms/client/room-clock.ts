@@ -13,7 +13,7 @@ const TIMESTAMP_AGE_MAX_MS = 300_000
 /** A timestamp costs a message, so we ask for one at most this often, and only for a reader. */
 const TIMESTAMP_EVERY_MS = 60_000
 
-export class EdgeClock {
+export class RoomClock {
   /** The room's time minus ours, for each recent timestamp. */
   #timestamps: { readonly atMs: number; readonly offsetMs: number }[] = []
   /** True if `read` has been called since the latest timestamp. */

@@ -9,7 +9,7 @@ import {
   type Time,
 } from '../../host/index.ts'
 
-export class EdgeClock {
+export class TickClock {
   readonly tickMs: number
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
