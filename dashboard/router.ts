@@ -10,7 +10,15 @@ export interface PageProps {
   readonly isVisible: boolean
 }
 
-export const PAGE_NAMES = ['try', 'gossip', 'network', 'operations', 'admin', 'doctor'] as const
+export const PAGE_NAMES = [
+  'try',
+  'gossip',
+  'dht',
+  'network',
+  'operations',
+  'admin',
+  'doctor',
+] as const
 export type PageName = (typeof PAGE_NAMES)[number]
 
 export interface Route {

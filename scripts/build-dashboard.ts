@@ -63,7 +63,7 @@ export async function dashboardFiles({
 
   return new Map([
     ['playground-device.js', await bundleDevice('dashboard/playground/device/main.ts', plugins)],
-    ['gossip-device.js', await bundleDevice('dashboard/gossip/device/main.ts', plugins)],
+    ['mesh-device.js', await bundleDevice('dashboard/mesh/device/main.ts', plugins)],
     ['index.html', withHeader('index.html', 'Dashboard')],
     ['api.html', withHeader('api.html', 'HTTP API')],
     ['icon.svg', readFileSync(join(source, 'icon.svg'))],

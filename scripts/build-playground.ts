@@ -1,4 +1,4 @@
-// Bundles the scripts that run in the devices of the playground and of the Gossip page.
+// Bundles the scripts that run in the devices of the playground and of the Gossip and DHT pages.
 
 import { type Plugin, rolldown } from 'rolldown'
 import { root } from './paths.ts'

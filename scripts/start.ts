@@ -12,6 +12,7 @@ import { type Modules, type RunningWorker, startMiniflare } from '../cli/local-e
 import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
+import { LOCAL_TICK_MS } from './demo/onion-tick.ts'
 import { dist, root } from './paths.ts'
 import { LOCAL_SECTIONS } from './site-header.ts'
 import { type SourceConfig, sourceConfig, workerBundle } from './source-edge.ts'
@@ -38,8 +39,12 @@ import { withPages } from './scripts/start/worker.ts'
 import { deployment } from './durable-objects/core/deployment.ts'
 export default withPages(edgeWith(features, deployment)())`
 
-/** The rooms of the agreement guide and the seats example. The settings files can override them. */
-const GUIDE_VARS = { AGREEMENT_ROOMS: 'vote-*, board, seats-*', AGREEMENT_PASSWORD_ROOMS: 'club-*' }
+/** What the guides' samples and the seats example need. The settings files can override it. */
+const GUIDE_VARS = {
+  AGREEMENT_ROOMS: 'vote-*, board, seats-*',
+  AGREEMENT_PASSWORD_ROOMS: 'club-*',
+  PRIVATE_TICK_MS: LOCAL_TICK_MS,
+}
 
 function fail(problem: string): never {
   process.stderr.write(`${problem}\n`)

@@ -112,7 +112,7 @@ const SLOW = [
   'year.sim',
   'admin/{cloud,drain,stores}.client',
   'agreement/{agreement,devices,many-sockets,network,passwords}.client',
-  '{attachments/large,dag/bursts,parties,quality-of-service}.client',
+  '{attachments/large,parties,quality-of-service}.client',
   'connections/{bandwidth/messages,bandwidth/streams,relays}.client',
   'core/{failover,identities,large-room,link-queues}.client',
   'dht/{mesh,rendezvous}.client',

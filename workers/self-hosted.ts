@@ -9,9 +9,9 @@
 // It also drops the connections of refused WebSockets, which workerd would keep open, and receives
 // the command's reports on the disk.
 
-import { setDiskNearlyFull } from '../protocol/core/edge/allowance/disk-state.ts'
 import { DISK_REPORTER } from '../protocol/core/edge/allowance/full-disk.ts'
 import { isAddressAllowed, parseAddressList } from '../protocol/core/edge/settings/filter-lists.ts'
+import { setDiskNearlyFull } from './core/disk-state.ts'
 import { getRefusedSocket } from './core/refusal.ts'
 
 /** `env` has the type `never`, so that a handler with any type of environment fits. */

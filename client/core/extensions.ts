@@ -199,7 +199,7 @@ export interface Tracer {
 }
 
 export interface SpanStart {
-  readonly type: 'message' | 'request' | 'topic message' | 'task'
+  readonly type: 'message' | 'request' | 'topic message' | 'task' | 'round'
   /** 16 random bytes that all ends know. They become the id of the trace. */
   readonly id: Uint8Array
   readonly bytes: number

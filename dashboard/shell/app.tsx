@@ -20,7 +20,7 @@ const ACCESS_NOTICES: Readonly<Record<Access, string>> = {
 }
 
 /** These pages run clients without a login, so they need an open edge. */
-const hasDemoUsers = (page: PageName) => page === 'try' || page === 'gossip'
+const hasDemoUsers = (page: PageName) => ['try', 'gossip', 'dht'].includes(page)
 
 export function App() {
   const [access, setAccess] = useState<Access | undefined>(undefined)

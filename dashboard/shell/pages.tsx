@@ -20,7 +20,8 @@ export const PAGES: Readonly<Record<PageName, PageEntry>> = {
     style: 'playground.css',
     load: () => import('../playground/page.tsx'),
   },
-  gossip: { title: 'Gossip', style: 'gossip.css', load: () => import('../gossip/page.tsx') },
+  gossip: { title: 'Gossip', style: 'mesh.css', load: () => import('../mesh/gossip-page.tsx') },
+  dht: { title: 'DHT', style: 'mesh.css', load: () => import('../mesh/dht-page.tsx') },
   network: {
     title: 'Network',
     style: 'network.css',

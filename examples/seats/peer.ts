@@ -1,5 +1,5 @@
-// One peer of the race, with a client of its own. It books a seat by appending a vertex to a DAG,
-// and it is one of the validators whose votes put all vertices into one final order.
+// One peer of the race, with a client of its own. It books a seat by appending to a DAG, and it
+// is one of the validators whose votes put all bookings into one final order.
 import { createClient, hasErrorCode, type Room } from 'waypost'
 import { type Agreement, openAgreement } from 'waypost/agreement'
 import { type AppendOptions, type Dag, type DagOptions, openDag } from 'waypost/dag'
@@ -14,12 +14,12 @@ export interface Booking {
 
 const keyOf = ({ race, seat }: Booking) => `${race}/${seat}`
 
-/** Every peer applies these rules to the same vertices in the same order, so all get one result. */
+/** Every peer applies these rules to the same bookings in the same order, so all get one result. */
 const RULES: DagOptions<Booking, string> = {
   validate: ({ value }) => Number.isInteger(value.race) && SEATS.includes(value.seat),
   apply({ author, value }, owners) {
     if (owners.has(keyOf(value))) {
-      return false // An earlier vertex has taken this seat.
+      return false // An earlier booking has taken this seat.
     }
 
     owners.set(keyOf(value), author)
@@ -97,7 +97,7 @@ export class Peer {
         return this.book(booking, { id: appending.id })
       }
 
-      // `declined` means that another vertex came first. The page learns that from `final`.
+      // `declined` means that another booking came first. The page learns that from `final`.
       const isSwitchedOff = this.session?.dag !== dag
       if (!hasErrorCode(error, 'declined') && !isSwitchedOff) {
         throw error

@@ -1,5 +1,5 @@
 // Plays the visitor's rivals. They stop when the seats are gone, so a page that is left open makes
-// no further decisions, each of which would count towards the edge's daily allowance.
+// no further decisions, which the edge would have to store.
 import { showError } from '../shared/ui.ts'
 import type { Peer } from './peer.ts'
 

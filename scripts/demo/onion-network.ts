@@ -1,9 +1,9 @@
 // The smallest network in which onion routes work, for the onion sample and the demo. Its peers are
-// ordinary clients, with the default tick and all of the usual minimums.
+// ordinary clients, with all of the usual minimums.
 //
-// The edge publishes a list of hops every 30 seconds. A running client switches to a new list 40
-// seconds later, whereas a new client starts with the newest one. So we open the users only once
-// the hops are listed, and return once those users are listed too.
+// The edge publishes a list of hops every six ticks. A running client switches to a new list eight
+// ticks later, whereas a new client starts with the newest one. So we open the users only once the
+// hops are listed, and return once those users are listed too.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openPrivateRoutes } from '../../client/experimental/private/index.ts'

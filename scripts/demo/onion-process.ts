@@ -8,14 +8,15 @@ import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient } from '../../client/node.ts'
 import type { OnionReport } from './onion.ts'
 import { PATIENT, POLL_MS, startOnionNetwork } from './onion-network.ts'
+import { LOCAL_TICK_MS } from './onion-tick.ts'
 import { summarize, traceMessage, Wiretap } from './onion-wiretap.ts'
 
 const TEXT = 'Meet at nine.'
 /**
- * A message needs at most four ticks. Routes resend a lost one only after a minute, and then turn
+ * A message needs at most four ticks. Routes resend a lost one only after twelve, and then turn
  * to the mailbox, so Ada writes again by herself.
  */
-const REPEAT_MS = 22_000
+const REPEAT_MS = 4.5 * LOCAL_TICK_MS
 
 const [edge, network] = process.argv.slice(2) as [string, string]
 const taps: Wiretap[] = []

@@ -1,4 +1,4 @@
-// Runs the peers of the tour's last step. Onion routes need a minute to get ready, so they start
+// Runs the peers of the tour's last step. Onion routes need some time to get ready, so they start
 // with the tour, in onion-process.ts. They have a network of their own on the same edge, which
 // keeps them out of the other steps' graph and counts.
 

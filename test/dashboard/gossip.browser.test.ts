@@ -60,40 +60,38 @@ async function send(sender: string, text: string): Promise<void> {
   await page.keyboard.press('Enter')
 }
 
-it('links six peers, and spreads a first message by itself', async () => {
+it('links sixteen peers, and spreads a first message by itself', async () => {
   await shows('.outcome', /Ada: “The hike starts at nine.” Everyone had it after [<\d,]+ ms/)
-  await shows('#gossip-summary', /15 direct links 6 of 6 reach the edge/)
+  await shows('#gossip-summary', /\d\d direct links 16 of 16 reach the edge/)
   await shows('tbody tr', /AdaSent itConfirmed by the edge/)
 
   // The topic has no password, so this also shows that we would notice a message at the edge.
   expect(traffic.join()).toContain('The hike starts at nine.')
 })
 
-it('reaches everyone while the edge is cut off and carries nothing', async () => {
+it('passes a message on to everyone while the edge is cut off and carries nothing', async () => {
   await flipSwitch()
   await shows('.outcome', /The server is gone.* Everyone had it .* without the edge/)
-  await shows('#gossip-summary', /15 direct links 0 of 6 reach the edge/)
+  await shows('#gossip-summary', /\d\d direct links 0 of 16 reach the edge/)
   await expect.poll(countOpenSockets).toBe(0)
   expect(traffic.splice(0).join()).not.toContain('The server is gone')
 
   await send('Emi', '<b>No server</b>')
   await shows('.outcome', /Emi: “<b>No server<\/b>” Everyone had it/)
 
-  const rows = await page.locator('tbody tr').allInnerTexts()
-  expect(rows.map((row) => row.replace(/\t[<\d,]+ ms\t/, ': '))).toEqual([
-    'Ada: From a peer',
-    'Bob: From a peer',
-    'Cleo: From a peer',
-    'Dev: From a peer',
-    'Emi\tSent it\tNot confirmed by the edge yet',
-    'Finn: From a peer',
-  ])
+  const ways = await page.locator('tbody td:last-child').allInnerTexts()
+  const count = (way: string) => ways.filter((each) => each === way).length
+  const [neighbours, distant] = [count('From a peer'), count('Passed on, with no link to Emi')]
+
+  expect([neighbours + distant, count('Not confirmed by the edge yet')]).toEqual([15, 1])
+  expect(distant).toBeGreaterThan(0)
+  await shows('.outcome', `It was passed on to ${distant} of them.`)
   expect(traffic).toEqual([])
 })
 
 it('uses the edge again when it returns', async () => {
   await flipSwitch()
-  await shows('#gossip-summary', '6 of 6 reach the edge')
+  await shows('#gossip-summary', '16 of 16 reach the edge')
 
   await send('Finn', 'W'.repeat(100))
   await shows('tbody tr', /FinnSent itConfirmed by the edge/)

@@ -74,6 +74,10 @@ it('gives each seat one owner on every peer, with three validators but not with 
   const won = await vertices(page, 'won')
   expect([won.length, new Set(won).size]).toEqual([SEAT_COUNT, SEAT_COUNT])
 
+  // The visitor's bookings were made in one go, so they are one vertex.
+  expect(await page.locator('#vertices .shared').count()).toBe(1)
+  expect(await page.locator('#vertices .shared .vertex').count()).toBeGreaterThan(5)
+
   const [own] = await copiesOf(page)
   expect(own).toMatch(/^Seats: 1A (Zoe|Ben), .* You/)
   await expect.poll(() => copiesOf(page)).toEqual([own, 'Seats: all free', own, own])

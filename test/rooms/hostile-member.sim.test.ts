@@ -53,7 +53,9 @@ function neverFinish(member: Member, messageBytes: number): void {
     }
   }
 
-  Object.assign(peeringOf(member).links.settings, { shaper: { createGate, countMessage() {} } })
+  Object.assign(peeringOf(member).links.settings, {
+    shaper: { createGate, countMessage() {}, limitWindow() {} },
+  })
 }
 
 /** Each prepares a member, and returns a large message that its receiver cannot deliver. */

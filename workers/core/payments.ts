@@ -4,7 +4,6 @@
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Cost } from '../../protocol/core/edge/allowance/account.ts'
-import { isDiskNearlyFull } from '../../protocol/core/edge/allowance/disk-state.ts'
 import {
   PAYER_ACCOUNTS,
   type Payer,
@@ -13,6 +12,7 @@ import {
 } from '../../protocol/core/edge/allowance/payer.ts'
 import { Payments, type PaymentsHost } from '../../protocol/core/edge/allowance/payments.ts'
 import { addressToLimit, splitSubnet } from './client-address.ts'
+import { isDiskNearlyFull } from './disk-state.ts'
 import { keyedHash } from './edge-keys.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { logFailure } from './metrics/log.ts'

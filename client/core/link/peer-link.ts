@@ -188,6 +188,7 @@ export class PeerLink implements Endpoint {
       settings: owner.settings,
       received,
       isHeld: () => owner.isHeld(this),
+      limitWindow: (sequence, bytes) => owner.settings.shaper?.limitWindow(this, sequence, bytes),
       observe: (direct) => this.negotiation?.observer?.observeLink(direct),
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))

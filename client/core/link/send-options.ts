@@ -4,7 +4,7 @@
 import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
-import type { Lane } from '../../../protocol/core/link/frames.ts'
+import type { Lane, SequenceName } from '../../../protocol/core/link/frames.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { Gate, OutgoingMessage } from '../../../protocol/core/link/outgoing-sequence.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -40,6 +40,15 @@ export interface LinkSendOptions
 export interface MessageShaper {
   /** Counts a channel message or a reply towards the download limit. */
   countMessage(from: Endpoint, bytes: number): void
+  /**
+   * Counts the bytes that have arrived in a sequence, and returns the largest window that the
+   * download limit allows. If that is 0, the shaper wakes the link when it opens.
+   */
+  limitWindow(
+    link: Endpoint & { wake(): void },
+    sequence: SequenceName,
+    bytes: number,
+  ): number | undefined
   /** Returns the gate that holds a message back until the upload limit allows it. */
   createGate(
     link: Endpoint & { wake(): void },

@@ -60,6 +60,8 @@ export interface MeshStatus {
   readonly neighbours: number
   /** Number of records and providers that this client stores for others. */
   readonly held: number
+  /** Number of lookups that it has answered with those. */
+  readonly answered: number
   /**
    * The node id prefix of the room in which this client finds nearby nodes, if it has joined one.
    */
@@ -181,8 +183,8 @@ export class Mesh implements DhtSource {
   }
 
   get status(): MeshStatus {
-    const { neighbours = 0, held = 0 } = this.#running?.machine ?? {}
-    return { neighbours, held, neighbourhood: this.#running?.discovery?.neighbourhood }
+    const { neighbours = 0, held = 0, answered = 0 } = this.#running?.machine ?? {}
+    return { neighbours, held, answered, neighbourhood: this.#running?.discovery?.neighbourhood }
   }
 
   #close(): void {

@@ -6,6 +6,7 @@ import { isHousekeepingKey } from '../../../protocol/features/agreement/keys.ts'
 import type { SignedProposal } from '../../../protocol/features/agreement/types.ts'
 import { Listeners, type OpenHandle, oncePerMicrotask } from '../../host/index.ts'
 import type { OpenProposal } from './api.ts'
+import type { Claims } from './claims.ts'
 import { toPublicProposal } from './decisions.ts'
 import { isPrivilegedKey } from './keys.ts'
 import type { RunningMember } from './member.ts'
@@ -22,6 +23,7 @@ interface ApprovalRequest {
 
 export class ApprovalRequests {
   readonly #member: RunningMember
+  readonly #claims: Claims
   /**
    * The `approve` functions of the open handles. If one throws, that counts as a refusal, and the
    * error is reported just as if an event listener had thrown it.
@@ -34,7 +36,8 @@ export class ApprovalRequests {
    *
    * - `abstain`: no handle has opened yet.
    * - `ordinary-only`: no handle has had an `approve` function. We refuse keys that give or take
-   *   power, or a single member could ban the others. We approve the rest.
+   *   power, or a single member could ban the others. We approve the rest, unless the agreement
+   *   carries a DAG. Its application expects no keys, and each one would be stored for good.
    * - `ask-application`: we call the `approve` functions, and abstain while there are none. We
    *   never go back, or closing the handle of a confirmation dialog would approve every value.
    */
@@ -43,8 +46,9 @@ export class ApprovalRequests {
   /** Several changes of the handles in one go cause only one restart, in a microtask. */
   readonly #scheduleRestart = oncePerMicrotask(() => this.#restartUnanswered())
 
-  constructor(member: RunningMember) {
+  constructor(member: RunningMember, claims: Claims) {
     this.#member = member
+    this.#claims = claims
   }
 
   /** Finds out whether we approve a proposal, and passes the answer to the member. */
@@ -147,7 +151,8 @@ export class ApprovalRequests {
   /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */
   #collectAnswers(proposal: SignedProposal, signal: AbortSignal): readonly unknown[] {
     if (this.#policy === 'ordinary-only') {
-      return [!isPrivilegedKey(proposal.key, this.#member.ledger)]
+      const isPrivileged = isPrivilegedKey(proposal.key, this.#member.ledger)
+      return [!isPrivileged && !this.#claims.isUsedByFeature]
     }
 
     return this.#approvers.emit('approve', { ...toPublicProposal(proposal), signal })

@@ -1,6 +1,7 @@
 // Routes the proposals and decisions of an agreement's reserved keys, which begin with `waypost/`,
 // to the features that have *claimed* them. Features make their claims through access.ts.
 
+import { isFeatureKey } from '../../../protocol/features/agreement/keys.ts'
 import type { Decision, Proposal } from './api.ts'
 import { toDecision, toPublicProposal } from './decisions.ts'
 import type { RunningMember } from './member.ts'
@@ -22,6 +23,14 @@ export class Claims {
 
   constructor(member: RunningMember) {
     this.#member = member
+  }
+
+  /** True if a feature uses this agreement here, or has ever made a decision in it. */
+  get isUsedByFeature(): boolean {
+    const { certificates } = this.#member
+    return (
+      this.#claimants.size > 0 || certificates.some(({ proposal }) => isFeatureKey(proposal.key))
+    )
   }
 
   findClaimant(key: string): Claimant | undefined {

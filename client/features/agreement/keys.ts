@@ -10,7 +10,11 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { isHousekeepingKey, isRuleKey } from '../../../protocol/features/agreement/keys.ts'
+import {
+  isFeatureKey,
+  isHousekeepingKey,
+  isRuleKey,
+} from '../../../protocol/features/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import {
   RULE_VALUE_BYTES_MAX,
@@ -30,9 +34,6 @@ export const isPrivilegedKey = (key: string, ledger: Ledger): boolean =>
 
 export const isPeerList = (value: unknown): value is string[] =>
   Array.isArray(value) && value.every(isPeerId)
-
-/** Returns true if the key belongs to another feature, and is hidden from the application. */
-export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
 
 /** Throws if the key is malformed or reserved, or if the value is too large. */
 export function checkProposal(key: string, value: unknown): void {

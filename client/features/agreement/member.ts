@@ -187,8 +187,14 @@ export class RunningMember {
       this.#machine.findPageEpoch(from, number),
     )
 
-    // Votes on an earlier or later decision are normal, so they do not count as drops.
+    // Votes on an earlier or later decision are normal, so they do not count as drops. We cannot
+    // verify a later decision, but it tells us that its sender is ahead.
     if (message === 'other-decision') {
+      if (from !== EDGE && unverified?.kind === 'certificate' && unverified.phase === 'commit') {
+        const head = { kind: 'head', number: unverified.number + 1, isFull: false } as const
+        await this.#runMachine({ kind: 'message', from, message: head })
+      }
+
       return
     }
 

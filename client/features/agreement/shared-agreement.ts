@@ -9,7 +9,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { concat } from '../../../protocol/core/base/formats/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { kindOfKey } from '../../../protocol/features/agreement/keys.ts'
+import { isFeatureKey, kindOfKey } from '../../../protocol/features/agreement/keys.ts'
 import type { Ledger } from '../../../protocol/features/agreement/ledger.ts'
 import { EDGE, type SignedProposal, STORAGE } from '../../../protocol/features/agreement/types.ts'
 import {
@@ -37,7 +37,6 @@ import {
   reportProblem,
 } from './errors.ts'
 import { differentAgreementError, hasExpectedFounders } from './founding.ts'
-import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'
 import { type AgreementMethods, createSharedMethods } from './methods.ts'
 import { Proposals } from './proposals.ts'
@@ -111,8 +110,8 @@ export class SharedAgreement {
     this.#localMember = member
     this.#ledger = member.ledger
     this.#proposals = new Proposals(host, member)
-    this.#approvals = new ApprovalRequests(member)
     this.#claims = new Claims(member)
+    this.#approvals = new ApprovalRequests(member, this.#claims)
 
     const proposals = this.#proposals
     this.access = createAccess(host, scope, { member, proposals, claims: this.#claims })
@@ -188,7 +187,10 @@ export class SharedAgreement {
 
     // A network's agreement lists the edge as its validator until it has real members.
     const missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edgeId)
-    this.#missingValidators = missing
+    if (missing.join() !== this.#missingValidators.join()) {
+      this.#missingValidators = missing
+      this.#localMember.dispatch({ kind: 'presenceChanged', absent: missing })
+    }
 
     const presentValidators = [...present].filter((peer) => epoch.isValidator(peer))
     const hasQuorum = presentValidators.length >= epoch.quorum

@@ -15,6 +15,7 @@ import type {
   AveragingInput,
   Vector,
 } from '../../../protocol/features/compute/averaging/types.ts'
+import { deriveRoundTraceId } from '../../../protocol/features/compute/crypto/round-trace-id.ts'
 import {
   AVERAGE_ATTEMPTS_MAX,
   DATA_BYTES_MAX,
@@ -28,6 +29,7 @@ import {
   MachineRunner,
   nextTurn,
   type Resource,
+  type SpanOutcome,
   within,
 } from '../../host/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
@@ -39,13 +41,19 @@ const TAG_LENGTH = 16
 
 const DIVERGED_HINT = 'Go back to the last average, and lower the learning rate if this repeats.'
 
+interface Call extends PromiseWithResolvers<Vector> {
+  readonly name: string
+  /** Set while the call is in a round that is traced. */
+  endSpan?: ((outcome: SpanOutcome) => void) | undefined
+}
+
 export class Averages {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #resource: Resource<ComputeEvents>
   readonly #runner: MachineRunner<AveragingInput, AveragingEffect>
   /** The calls in progress, keyed by tag. */
-  readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
+  readonly #calls = new Map<string, Call>()
 
   constructor(host: FeatureHost, peers: Peers, resource: Resource<ComputeEvents>) {
     this.#host = host
@@ -150,13 +158,33 @@ export class Averages {
           .catch((error) => this.#abort(effect.tag, error))
         return
 
+      case 'joined':
+        return this.#startSpan(effect)
+
       case 'resolve':
       case 'reject':
         return this.#settle(effect)
     }
   }
 
+  /** The coordinator's span is the parent of the other members' spans. */
+  #startSpan({ coordinator, group }: Extract<AveragingEffect, { kind: 'joined' }>): void {
+    const call = this.#calls.get(group.tag)
+    if (call === undefined) {
+      return
+    }
+
+    call.endSpan?.('failed')
+    call.endSpan = this.#host.report.tracer?.start({
+      type: 'round',
+      id: deriveRoundTraceId(coordinator, group.groupId),
+      bytes: group.vectorLength * Float32Array.BYTES_PER_ELEMENT,
+      isSender: coordinator === this.#peers.self,
+    })
+  }
+
   #abort(tag: string, reason: unknown): void {
+    this.#calls.get(tag)?.endSpan?.('failed')
     this.#calls.get(tag)?.reject(reason)
     this.#calls.delete(tag)
     this.#runner.dispatch({ kind: 'abort', tag })
@@ -169,6 +197,7 @@ export class Averages {
     }
 
     this.#calls.delete(effect.tag)
+    call.endSpan?.(effect.kind === 'resolve' ? 'done' : 'failed')
 
     if (effect.kind === 'reject') {
       return call.reject(toError(effect.failure))

@@ -9,6 +9,7 @@
 import type { Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
+import type { SequenceName } from '../../../protocol/core/link/frames.ts'
 import { Bandwidth } from '../../../protocol/features/connections/bandwidth/machine.ts'
 import type {
   BandwidthEffect,
@@ -25,12 +26,14 @@ import {
 import { LIVE_MS } from '../../../protocol/features/connections/limits.ts'
 import type { ConnectionSettings } from '../../../protocol/features/connections/settings.ts'
 import {
+  type Alarm,
   type Endpoint,
   type FeatureHost,
   getLinks,
   MachineRunner,
   nowMs,
   type StreamShaper,
+  setAlarm,
 } from '../../host/index.ts'
 import type { OverlaySendOptions } from './types.ts'
 
@@ -82,6 +85,8 @@ export class Traffic implements StreamShaper {
   readonly #machine: Bandwidth
   readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
   readonly #credits = new WeakMap<Endpoint, Record<string, LaneCredit>>()
+  /** Wakes a link when the first of its closed windows opens, by endpoint key. */
+  readonly #windowAlarms = new Map<string, Alarm>()
   /** When a stream with the share `live` last asked to send. */
   #liveStreamAtMs = 0
   /** The callback of each request that has not been granted yet, by ticket. */
@@ -100,6 +105,11 @@ export class Traffic implements StreamShaper {
 
     getLinks(host).onChange((endpoint) => {
       const hasEnded = getLinks(host).find(endpoint) === undefined
+      if (hasEnded) {
+        this.#windowAlarms.get(toEndpointKey(endpoint))?.cancel()
+        this.#windowAlarms.delete(toEndpointKey(endpoint))
+      }
+
       const kind = hasEnded ? 'linkEnded' : 'pathChanged'
       this.#runner.dispatch({ kind, peer: toEndpointKey(endpoint) })
       this.announceLimit(endpoint)
@@ -284,6 +294,36 @@ export class Traffic implements StreamShaper {
     }
   }
 
+  /** Counts what has arrived in a sequence, and returns the window that our download limit allows. */
+  limitWindow(
+    link: GatedLink,
+    { lane, priority }: SequenceName,
+    bytes: number,
+  ): number | undefined {
+    if (lane === 'service' || !this.#machine.isDownloadLimited || this.#host.signal.aborted) {
+      return undefined
+    }
+
+    const peer = toEndpointKey(link)
+    const window = this.#machine.updateWindow(peer, `${lane} ${priority}`, bytes, nowMs())
+    if (window?.kind !== 'closed') {
+      return window?.bytes
+    }
+
+    const alarm = this.#windowAlarms.get(peer)
+    if (alarm === undefined || window.untilMs < alarm.atMs) {
+      const wake = () => {
+        this.#windowAlarms.delete(peer)
+        link.wake()
+      }
+
+      alarm?.cancel()
+      this.#windowAlarms.set(peer, setAlarm(Math.ceil(window.untilMs), wake))
+    }
+
+    return 0
+  }
+
   // ---- the core's streams -----------------------------------------------------------------------
 
   /** Resolves to the number of bytes that a stream may send. */
@@ -326,6 +366,10 @@ export class Traffic implements StreamShaper {
   /** Stops the machine, and refuses the waiting requests. */
   #close(): void {
     this.#runner.stop()
+
+    for (const alarm of this.#windowAlarms.values()) {
+      alarm.cancel()
+    }
 
     for (const ticket of this.#waiting.keys()) {
       this.#grant(ticket, 0)

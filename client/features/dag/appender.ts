@@ -1,19 +1,30 @@
-// Implements a DAG's `append`, for shared-dag.ts. It signs the caller's value as a vertex, and waits
-// until a checkpoint shows its outcome. protocol/features/dag/outcomes.ts explains why an append
-// can be signed again without taking effect twice.
+// Implements a DAG's `append`, for shared-dag.ts. It signs the callers' values in shared vertices,
+// and waits until a checkpoint shows their outcomes. In protocol/features/dag, sharing.ts says when
+// we sign, and outcomes.ts why an append can be signed again without taking effect twice.
 
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
 import { VALUE_BYTES_MAX } from '../../../protocol/features/dag/limits.ts'
 import type { DagMachine } from '../../../protocol/features/dag/machine.ts'
 import { findOutcome, nextAppendTimeMs } from '../../../protocol/features/dag/outcomes.ts'
-import { type CallOptions, type FeatureHost, within } from '../../host/index.ts'
+import {
+  countFittingAppends,
+  findSigningTimeMs,
+  type LastVertex,
+} from '../../../protocol/features/dag/sharing.ts'
+import {
+  type Alarm,
+  type CallOptions,
+  type FeatureHost,
+  nowMs,
+  oncePerMicrotask,
+  setAlarm,
+  within,
+} from '../../host/index.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
 import type { AppendResult, FinalVertex } from './api.ts'
 import type { ApplicationRules } from './application-rules.ts'
 import { dagError } from './errors.ts'
-import { formatAppendId } from './vertices.ts'
 
 interface TargetDag {
   /** The hash that identifies the DAG. */
@@ -24,15 +35,15 @@ interface TargetDag {
   readonly closed: AbortSignal
   /** Adds a valid vertex to the pool, and sends it to the members who vote. */
   submit(vertex: wire.Vertex): void
-  /** Returns the vertex of one of our final appends, if this tab has its batch. */
-  findFinalVertex(outcome: wire.Outcome): FinalVertex | undefined
+  /** Returns one of our final appends, if this tab has its batch. */
+  findFinalVertex(id: string, checkpoint: number): FinalVertex | undefined
 }
 
 interface Call extends PromiseWithResolvers<AppendResult> {
   readonly appendId: wire.AppendId
   readonly value: Uint8Array
   readonly signal: AbortSignal
-  /** The id of the newest vertex for this call. It is undefined while one is being signed. */
+  /** The id of the newest vertex for this call. It is undefined until one has been signed. */
   vertexId?: string | undefined
 }
 
@@ -41,14 +52,20 @@ export class Appender {
   readonly #agreement: AgreementAccess
   readonly #dag: TargetDag
   readonly #calls = new Set<Call>()
+  /** The calls that wait for a vertex, oldest first. */
+  readonly #waiting = new Set<Call>()
   /** We sign one vertex at a time, because each names our previous one as a parent. */
-  readonly #signing = new SerialQueue()
-  #lastVertexId: string | undefined
+  #isSigning = false
+  #lastVertex: LastVertex | undefined
+  #alarm: Alarm | undefined
+  /** Appends that are made in one go share a vertex, because this waits for a microtask. */
+  readonly #scheduleSigning = oncePerMicrotask(() => this.#signIfDue())
 
   constructor(host: FeatureHost, agreement: AgreementAccess, dag: TargetDag) {
     this.#host = host
     this.#agreement = agreement
     this.#dag = dag
+    dag.closed.addEventListener('abort', () => this.#alarm?.cancel())
   }
 
   nextAppendTimeMs(): number {
@@ -79,6 +96,7 @@ export class Appender {
       })
     } finally {
       this.#calls.delete(call as Call)
+      this.#waiting.delete(call as Call)
     }
   }
 
@@ -95,57 +113,117 @@ export class Appender {
         this.#attempt(call)
       }
     }
+
+    this.#scheduleSigning()
   }
 
   #attempt(call: Call): void {
     call.vertexId = undefined
-    this.#signing.run(() => this.#signAndSubmit(call)).catch(call.reject)
+    this.#waiting.add(call)
+    this.#scheduleSigning()
   }
 
-  async #signAndSubmit(call: Call): Promise<void> {
+  #signIfDue(): void {
+    if (this.#isSigning || this.#waiting.size === 0 || this.#dag.closed.aborted) {
+      return
+    }
+
+    const atMs = findSigningTimeMs(this.#lastVertex, this.#dag.machine.pool)
+    if (atMs <= nowMs()) {
+      void this.#signWaiting()
+    } else if (this.#alarm?.atMs !== atMs) {
+      this.#alarm?.cancel()
+      this.#alarm = setAlarm(atMs, this.#scheduleSigning)
+    }
+  }
+
+  /** Signs as many vertices as the waiting calls need. */
+  async #signWaiting(): Promise<void> {
+    const calls = new Set(this.#waiting)
+    this.#waiting.clear()
+    this.#alarm?.cancel()
+    this.#isSigning = true
+
+    try {
+      // This must look at the very checkpoint that the next vertex names as `seen`.
+      while (this.#removeServed(calls).size > 0) {
+        await this.#signFirstOf(calls)
+      }
+    } catch (error) {
+      for (const call of calls) {
+        call.reject(error)
+      }
+    }
+
+    this.#isSigning = false
+    this.#scheduleSigning()
+  }
+
+  /** Removes the calls that have ended, or whose append is in one of our pending vertices. */
+  #removeServed(calls: Set<Call>): Set<Call> {
+    const vertexIdByAppend = new Map<string, string>()
+    for (const { id, author, appends } of this.#dag.machine.pool.pending.values()) {
+      for (const { appendId } of author === this.#host.self.id ? appends : []) {
+        vertexIdByAppend.set(appendId.text, id)
+      }
+    }
+
+    for (const call of calls) {
+      call.vertexId = vertexIdByAppend.get(call.appendId.text)
+      if (call.signal.aborted || this.#settleIfFinal(call) || call.vertexId !== undefined) {
+        calls.delete(call)
+      }
+    }
+
+    return calls
+  }
+
+  /** Signs and submits one vertex, unless some of its appends turn out to be invalid. */
+  async #signFirstOf(calls: Set<Call>): Promise<void> {
     const { self, suite } = this.#host
     const { scope, machine, rules } = this.#dag
     const { pool, checkpoint } = machine
-    const { appendId, value, signal } = call
 
-    // This must look at the very checkpoint that the vertex names as `seen`.
-    if (this.#settleIfFinal(call)) {
-      return
-    }
-
-    const isSameAppend = (vertex: wire.Vertex) =>
-      vertex.author === self.id && vertex.appendId.nonce === appendId.nonce
-    call.vertexId = [...pool.pending.values()].find(isSameAppend)?.id
-    if (call.vertexId !== undefined) {
-      return
-    }
-
-    const vertex = await wire.signVertex(suite.hash, self.key, {
-      scope,
-      timeMs: Date.now(),
-      seen: checkpoint.number,
-      appendId,
-      parents: pool.parentsAfter(this.#lastVertexId),
-      value,
-    })
-
-    signal.throwIfAborted()
     this.#agreement.assertMaySend()
-
     if (!this.#agreement.members().includes(self.id)) {
       throw dagError('not-allowed')
     }
 
-    if (!rules.validate(vertex)) {
-      throw dagError('rejected')
-    }
-
-    if (!pool.hasRoomFor(vertex, this.#agreement)) {
+    const count = countFittingAppends([...calls], pool.findRoomFor(self.id, this.#agreement))
+    if (count === 0) {
       throw dagError('queue-full')
     }
 
-    this.#lastVertexId = vertex.id
-    call.vertexId = vertex.id
+    const sharers = [...calls].slice(0, count)
+    const vertex = await wire.signVertex(suite.hash, self.key, {
+      scope,
+      timeMs: Date.now(),
+      seen: checkpoint.number,
+      parents: pool.parentsAfter(this.#lastVertex?.id, this.#agreement.isVotingTab()),
+      appends: sharers,
+    })
+
+    // `validate` may look at the vertex's id, so it can only run now.
+    const appends = wire.appendsOf(vertex)
+    const invalid = sharers.filter(
+      (_, position) => !rules.validate(appends[position] as wire.Append),
+    )
+
+    for (const call of invalid) {
+      call.reject(dagError('rejected'))
+      calls.delete(call)
+    }
+
+    if (invalid.length > 0) {
+      return
+    }
+
+    for (const call of sharers) {
+      call.vertexId = vertex.id
+      calls.delete(call)
+    }
+
+    this.#lastVertex = { id: vertex.id, seen: vertex.seen, signedAtMs: nowMs() }
     this.#dag.submit(vertex)
   }
 
@@ -159,9 +237,10 @@ export class Appender {
     if (outcome === 'forgotten') {
       reject(dagError('not-found'))
     } else if (outcome.isAccepted) {
-      const vertex = this.#dag.findFinalVertex(outcome)
+      const id = appendId.text
+      const vertex = this.#dag.findFinalVertex(id, outcome.checkpoint)
       resolve({
-        id: formatAppendId(appendId),
+        id,
         checkpoint: outcome.checkpoint,
         // A proof lists its whole batch, so we build it only on request.
         get proof() {

@@ -1,4 +1,4 @@
-// The errors with which a DAG rejects a vertex, fails to open, or closes.
+// The errors with which a DAG rejects an append, fails to open, or closes.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
@@ -12,19 +12,19 @@ const ERRORS = {
     hint: 'Ask a member to call `updateMembers`.',
   },
   'queue-full': {
-    message: 'this member has too many pending vertices',
+    message: 'this member has too many pending appends',
     hint: 'Wait until some of them are final.',
   },
   rejected: {
-    message: 'the vertex is invalid',
+    message: 'the append is invalid',
     hint: '`validate` did not return true for it.',
   },
   declined: {
-    message: 'the vertex was declined',
+    message: 'the append was declined',
     hint: '`apply` returned false or threw, or the data grew too large.',
   },
   timeout: {
-    message: 'the vertex is not final yet',
+    message: 'the append is not final yet',
     hint: 'Over two thirds of the validators must have this DAG open. To try again safely, pass the `id` of this append.',
   },
   'not-found': {

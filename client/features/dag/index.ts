@@ -1,8 +1,8 @@
-// The entry point of `waypost/dag`. A DAG is a shared log whose entries, the
-// *vertices*, are signed changes that refer to earlier ones. The members of an agreement append
-// vertices without waiting for a vote. The *validators*, which are the members who vote, then make
-// them final in batches, so that everyone applies them in the same order. Each batch is one
-// decision of the agreement, and is called a *checkpoint*.
+// The entry point of `waypost/dag`. A DAG is a shared log to which the members of an agreement
+// append changes, without waiting for a vote. An author signs its appends in *vertices*, which
+// refer to earlier ones. The *validators*, which are the members who vote, then make them final in
+// batches, so that everyone applies them in the same order. Each batch is one decision of the
+// agreement, and is called a *checkpoint*.
 
 export type {
   NetworkNode,

@@ -1,5 +1,5 @@
 // Carries the messages of one DAG between this client and the other members, for shared-dag.ts. It
-// verifies the signed changes (*vertices*) in incoming messages, and limits how much verification
+// verifies the vertices in incoming messages, and limits how much verification
 // time and upload bandwidth one member can use.
 //
 // The DAG's *agreement* says who the members are, and which of them vote (the *validators*).
@@ -9,8 +9,9 @@ import { concat, equalBytes, utf8 } from '../../../protocol/core/base/formats/by
 import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
+import { weightOf } from '../../../protocol/features/dag/batch.ts'
 import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
-import { unverifiedBytesMax } from '../../../protocol/features/dag/limits.ts'
+import { BATCH_BYTES_MAX, unverifiedBytesMax } from '../../../protocol/features/dag/limits.ts'
 import type { Endpoint, FeatureHost } from '../../host/index.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
 
@@ -134,10 +135,17 @@ export class Messenger {
 
     const { scope, verifiedVertices, closed } = this.#owner
     const vertices: wire.Vertex[] = []
+    let weight = 0
 
     for (const encoded of message.vertices) {
       const vertex = await wire.checkVertex(this.#host.suite, scope, encoded, verifiedVertices)
       if (vertex === undefined || closed.aborted) {
+        return undefined
+      }
+
+      // No honest message exceeds a batch, and its appends are all validated in one go.
+      weight += weightOf(vertex)
+      if (weight > BATCH_BYTES_MAX) {
         return undefined
       }
 

@@ -4,6 +4,7 @@
 
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { changesMembership } from '../../../protocol/features/agreement/keys.ts'
+import { createAppendId } from '../../../protocol/features/dag/crypto/wire.ts'
 import {
   checkDuration,
   checkOptions,
@@ -16,7 +17,7 @@ import {
 import { type Agreement, getOpenAgreement } from '../agreement/index.ts'
 import type { AppendOptions, Dag, DagEvents, DagOptions } from './api.ts'
 import { SharedDag } from './shared-dag.ts'
-import { createAppendId, formatAppendId, parseAppendId } from './vertices.ts'
+import { parseAppendId } from './vertices.ts'
 
 /** The part of an agreement that does not depend on the type of its values. */
 export type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
@@ -38,7 +39,7 @@ const NO_DATA: ReadonlyMap<string, never> = new Map<string, never>()
  * const seats = openDag<string, string>(agreement, 'seats', {
  *   apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
  * })
- * // Rejects with `declined` if another member's vertex for this seat comes first.
+ * // Rejects with `declined` if another member's append for this seat comes first.
  * await seats.append('12A')
  */
 export function openDag<Value = unknown, Entry = unknown>(
@@ -127,8 +128,10 @@ function createMethods(handle: FeatureHandle<DagEvents, SharedHandle>): DagMetho
     })
   }
 
-  const createId = () =>
-    formatAppendId(createAppendId(findDag()?.appender.nextAppendTimeMs() ?? Date.now()))
+  const createId = () => {
+    const timeMs = findDag()?.appender.nextAppendTimeMs() ?? Date.now()
+    return createAppendId(timeMs, (nonce) => crypto.getRandomValues(nonce)).text
+  }
 
   return {
     get data() {

@@ -5,7 +5,7 @@
 // messenger.ts carries the machine's messages, store.ts keeps its state, and appender.ts signs our
 // vertices.
 //
-// A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
+// A *vertex* holds signed appends. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
 
 import { type Batch, copyData } from '../../../protocol/features/dag/batch.ts'
@@ -21,9 +21,10 @@ import { dagError, openTimeoutError } from './errors.ts'
 import { Messenger } from './messenger.ts'
 import { routeMessagesTo } from './router.ts'
 import { DagStore } from './store.ts'
-import { agreementKey, formatAppendId, toFinalVertices, toPublicVertex } from './vertices.ts'
+import { agreementKey, toFinalVertices, toPublicVertex } from './vertices.ts'
 
-const DEFAULT_BATCH_MS = 250
+/** This is enough for an author to apply a batch, and for its next vertex to cross a continent. */
+const DEFAULT_BATCH_MS = 150
 
 interface NamedDagOptions extends DagOptions {
   readonly name: string
@@ -42,9 +43,10 @@ export class SharedDag {
   readonly #runner: MachineRunner<DagInput, DagEffect>
   readonly #messenger: Messenger
   readonly #store: DagStore
+  readonly #rules: ApplicationRules
 
-  /** Many calls can look for their proofs in one batch, so we decode it only once. */
-  readonly #finalVertices = new WeakMap<Batch, FinalVertex[]>()
+  /** Our own final appends in each batch of the history, by id. Their proofs come from here. */
+  readonly #ownFinals = new WeakMap<Batch, ReadonlyMap<string, FinalVertex>>()
   #data = new Map<string, unknown>()
   /** Resolves once we have the newest checkpoint. Opening waits for it if we are behind. */
   readonly #caughtUp = Promise.withResolvers<void>()
@@ -65,7 +67,8 @@ export class SharedDag {
 
     // This hash identifies the DAG in vertices, messages and storage.
     const scope = wire.deriveScope(agreement.id, name)
-    const rules = new ApplicationRules(options, host.report.failure('checking a vertex'))
+    const rules = new ApplicationRules(options, host.report.failure('checking an append'))
+    this.#rules = rules
 
     this.#machine = new DagMachine({
       self: host.self.id,
@@ -75,8 +78,7 @@ export class SharedDag {
       validators: agreement.validators,
       peers: agreement.endpoints,
       isOpen: agreement.isOpen,
-      validate: (vertex) => rules.validate(vertex),
-      apply: (vertex, data) => rules.apply(vertex, data),
+      rules,
       hasBacklog: () => this.#messenger.hasBacklog(),
       isOpening: () => !resource.isReady,
       // Of a member's tabs, only the one that signs its votes proposes. Nobody does while the
@@ -99,7 +101,7 @@ export class SharedDag {
       rules,
       closed: resource.closed,
       submit: (vertex) => this.#runner.dispatch({ kind: 'append', vertex }),
-      findFinalVertex: (outcome) => this.#findFinalVertex(outcome),
+      findFinalVertex: (id, checkpoint) => this.#findOwnFinal(id, checkpoint),
     })
 
     routeMessagesTo(host, this, resource.closed)
@@ -175,8 +177,7 @@ export class SharedDag {
         return this.#messenger.send(effect.to as Endpoint, effect.message)
 
       case 'ready':
-        this.#resource.emit('vertex', toPublicVertex(effect.vertex))
-        return
+        return this.#announce(effect.vertex)
 
       case 'dropped':
         return this.#host.report.dropped(effect.reason)
@@ -193,6 +194,14 @@ export class SharedDag {
 
       case 'approve':
         return this.#storeAndApprove(effect.id, effect.batch)
+    }
+  }
+
+  #announce(vertex: wire.Vertex): void {
+    for (const append of wire.appendsOf(vertex)) {
+      if (this.#rules.validate(append)) {
+        this.#resource.emit('vertex', toPublicVertex(append))
+      }
     }
   }
 
@@ -233,9 +242,8 @@ export class SharedDag {
     this.#store.saveCheckpoint(checkpoint)
     this.#data = copyData(checkpoint)
 
-    const finalVertices = batch === undefined ? [] : this.#toFinalVertices(batch)
-    for (const vertex of finalVertices) {
-      this.#resource.emit('final', vertex)
+    if (batch !== undefined) {
+      this.#announceFinal(batch)
     }
 
     this.#resource.emit('checkpoint', { number, isSkipped: batch === undefined })
@@ -254,21 +262,19 @@ export class SharedDag {
     }
   }
 
-  #findFinalVertex({ appendId, checkpoint }: wire.Outcome): FinalVertex | undefined {
-    const batch = this.#machine.history.find(({ number }) => number === checkpoint)
-    const id = formatAppendId(appendId)
-    const isOurs = (vertex: FinalVertex) => vertex.id === id && vertex.author === this.#host.self.id
+  #announceFinal(batch: Batch): void {
+    // The machine applies a batch only after `#receiveDecision` has recorded its decision.
+    const finals = toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
+    const own = finals.filter(({ author }) => author === this.#host.self.id)
+    this.#ownFinals.set(batch, new Map(own.map((final) => [final.id, final])))
 
-    return batch && this.#toFinalVertices(batch).find(isOurs)
+    for (const final of finals) {
+      this.#resource.emit('final', final)
+    }
   }
 
-  #toFinalVertices(batch: Batch): FinalVertex[] {
-    // The machine applies a batch only after `#receiveDecision` has recorded its decision.
-    const vertices =
-      this.#finalVertices.get(batch) ??
-      toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
-
-    this.#finalVertices.set(batch, vertices)
-    return vertices
+  #findOwnFinal(id: string, checkpoint: number): FinalVertex | undefined {
+    const batch = this.#machine.history.find(({ number }) => number === checkpoint)
+    return batch && this.#ownFinals.get(batch)?.get(id)
   }
 }

@@ -1,13 +1,13 @@
-// Converts the signed changes (*vertices*) of a DAG into the objects that the application sees, and
-// makes and verifies the proofs that they are final.
+// Converts the appends of a DAG into the objects that the application sees, and makes and verifies
+// the proofs that they are final.
 //
-// A proof has three parts: the vertex, the ordered list of the vertices that became final with it,
-// and the proof of the agreement's decision, which contains the hash of that list.
+// A proof has three parts: the append's vertex, the ordered list of the vertices that became final
+// with it, and the proof of the agreement's decision, which contains the hash of that list.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import * as t from '../../../protocol/core/base/formats/codec.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { fromBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import type { Batch } from '../../../protocol/features/dag/batch.ts'
 import * as wire from '../../../protocol/features/dag/crypto/wire.ts'
 import { openSuite } from '../../host/index.ts'
@@ -16,14 +16,6 @@ import type { FinalVertex, VerifiedVertex, Vertex } from './api.ts'
 
 /** Returns the key under which the agreement decides the batches of a DAG. */
 export const agreementKey = (name: string): string => `waypost/dag/${name}`
-
-export function createAppendId(timeMs: number): wire.AppendId {
-  const nonce = crypto.getRandomValues(new Uint8Array(wire.APPEND_NONCE_BYTES))
-  return { timeMs, nonce: toBase64url(nonce) }
-}
-
-export const formatAppendId = (id: wire.AppendId): string =>
-  toBase64url(t.encode(wire.APPEND_ID, id))
 
 export function parseAppendId(id: unknown): wire.AppendId {
   const bytes = typeof id === 'string' ? fromBase64url(id) : undefined
@@ -36,30 +28,41 @@ export function parseAppendId(id: unknown): wire.AppendId {
 }
 
 /** The result shares nothing with our own vertex, so the application cannot damage that. */
-export function toPublicVertex(vertex: wire.Vertex): Vertex {
+export function toPublicVertex({ appendId, value, vertex }: wire.Append): Vertex {
   return {
-    id: formatAppendId(vertex.appendId),
+    id: appendId.text,
     vertexId: vertex.id,
     parents: [...vertex.parents],
     author: vertex.author,
-    value: decodeCbor(vertex.value)[0],
+    value: decodeCbor(value)[0],
     time: new Date(vertex.timeMs),
   }
 }
 
+/** Returns where the appends of a batch are, in their final order, and without the ignored ones. */
+function listFinalPlaces(order: t.Infer<typeof wire.ORDER>) {
+  return order.flatMap(({ id, results }) =>
+    results.flatMap((result, position) =>
+      result === 'ignored' ? [] : { id, position, isAccepted: result === 'accepted' },
+    ),
+  )
+}
+
 export function toFinalVertices(batch: Batch, decision: Decision): FinalVertex[] {
   const { number, vertices, order: encodedOrder } = batch
-  const byId = new Map(vertices.map((vertex) => [vertex.id, vertex]))
+  const appendsById = new Map(vertices.map((vertex) => [vertex.id, wire.appendsOf(vertex)]))
+  const places = listFinalPlaces(t.decode(wire.ORDER, encodedOrder))
 
-  return t.decode(wire.ORDER, encodedOrder).map(({ id, isAccepted }, index) => {
-    const vertex = byId.get(id) as wire.Vertex
+  return places.map(({ id, position, isAccepted }, index) => {
+    const append = appendsById.get(id)?.[position] as wire.Append
     return {
-      ...toPublicVertex(vertex),
+      ...toPublicVertex(append),
       checkpoint: number,
       index,
       isAccepted,
       get proof() {
-        const parts = { vertex: vertex.bytes, encodedOrder, decisionProof: decision.proof }
+        const vertex = append.vertex.bytes
+        const parts = { vertex, position, encodedOrder, decisionProof: decision.proof }
         return t.encode(wire.PROOF, parts).slice()
       },
     }
@@ -67,7 +70,7 @@ export function toFinalVertices(batch: Batch, decision: Decision): FinalVertex[]
 }
 
 /**
- * Verifies offline that a vertex is final in the named DAG of the agreement with this id. Check
+ * Verifies offline that an append is final in the named DAG of the agreement with this id. Check
  * `isAccepted` to see whether it took effect.
  *
  * @throws {WaypostError} `unverified` if the proof is invalid.
@@ -108,13 +111,16 @@ export async function verifyVertex<Value = unknown>(
     throw invalidProof()
   }
 
-  const entries = t.tryDecode(wire.ORDER, parts.encodedOrder) ?? []
-  const index = entries.findIndex((entry) => entry.id === vertex.id)
-  const entry = entries[index]
-  if (entry === undefined) {
+  const places = listFinalPlaces(t.tryDecode(wire.ORDER, parts.encodedOrder) ?? [])
+  const index = places.findIndex(
+    ({ id, position }) => id === vertex.id && position === parts.position,
+  )
+  const place = places[index]
+  const append = wire.appendsOf(vertex)[parts.position]
+  if (place === undefined || append === undefined) {
     throw invalidProof()
   }
 
-  const position = { isAccepted: entry.isAccepted, checkpoint: summary.checkpointNumber, index }
-  return { ...toPublicVertex(vertex), ...position } as VerifiedVertex<Value>
+  const position = { isAccepted: place.isAccepted, checkpoint: summary.checkpointNumber, index }
+  return { ...toPublicVertex(append), ...position } as VerifiedVertex<Value>
 }

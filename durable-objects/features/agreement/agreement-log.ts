@@ -11,16 +11,17 @@ import { encode } from '../../../protocol/core/base/formats/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { fromStoredPayer } from '../../../protocol/core/edge/allowance/payer.ts'
+import { fromStoredPayer, withPurpose } from '../../../protocol/core/edge/allowance/payer.ts'
 import { type Charge, PaymentDue } from '../../../protocol/core/edge/allowance/payments.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import { findBlamedService, type ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import type { RawValuesOf } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { isAllowance } from '../../../protocol/core/edge/verdict.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import { NEW_AGREEMENT_COST } from '../../../protocol/features/agreement/cost.ts'
-import { isSync } from '../../../protocol/features/agreement/crypto/wire.ts'
-import { EDGE_FRAME } from '../../../protocol/features/agreement/edge-frames.ts'
+import { isConsensusWrite, NEW_AGREEMENT_COST } from '../../../protocol/features/agreement/cost.ts'
+import { encodeMessage, isSync } from '../../../protocol/features/agreement/crypto/wire.ts'
+import { EDGE_FRAME, encodeBatch } from '../../../protocol/features/agreement/edge-frames.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
@@ -160,16 +161,21 @@ export class AgreementLog extends SocketObject<LogSettings> {
     const frames = this.#frameQueues.get(socket) ?? new SerialQueue()
     this.#frameQueues.set(socket, frames)
 
-    const handled = frames.run(() => this.#enqueueFrame(socket, new Uint8Array(message)))
+    const bytes = new Uint8Array(message)
+    const handled = frames.run(() => this.#enqueueFrame(socket, bytes))
     return handled.catch((error) => {
+      const quotaProblem = findQuotaProblem(error)
+
       if (findBlamedService(error) !== undefined) {
         logFailure('a write to an agreement could not be paid for', error)
         this.sockets.close(socket, PLEASE_RECONNECT)
-      } else if (findQuotaProblem(error) !== undefined) {
+      } else if (quotaProblem === undefined) {
+        throw error
+      } else if (isAllowance(quotaProblem) && isConsensusWrite(bytes)) {
+        this.#reply(socket, encodeBatch([encodeMessage({ kind: 'unpaid' })]))
+      } else {
         reportQuotaRefusal(this.env, error)
         this.sockets.close(socket, 'quota')
-      } else {
-        throw error
       }
     })
   }
@@ -302,7 +308,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     const numberBefore = log.ledger.nextNumber
-    const payer = fromStoredPayer(this.sockets.tagsOf(socket))
+    const sender = fromStoredPayer(this.sockets.tagsOf(socket))
+    const payer = isConsensusWrite(bytes) ? withPurpose(sender, 'consensus') : sender
     const outcome = await log.receive(peer, bytes, payer, charge)
     if (outcome.kind === 'invalid') {
       return this.sockets.close(socket, 'malformed')

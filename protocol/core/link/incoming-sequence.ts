@@ -31,6 +31,9 @@ export interface IncomingMessage {
   readonly data: Uint8Array
 }
 
+/** Counts the bytes that have arrived, and returns the largest window that a download limit allows. */
+export type LimitWindow = (sequence: SequenceName, bytes: number) => number | undefined
+
 export class IncomingSequence {
   readonly name: SequenceName
   unreadBytes = 0
@@ -56,6 +59,8 @@ export class IncomingSequence {
   #mayWaitBelow = 0
   /** What has arrived since the last acknowledgement. Its sender thinks that it is in flight. */
   #unreportedBytes = 0
+  /** What has arrived since the download limit last counted. */
+  #uncountedBytes = 0
   #lastAck = { unsettled: 0, windowBytes: LINK_WINDOW_BYTES }
 
   constructor(name: SequenceName) {
@@ -128,7 +133,7 @@ export class IncomingSequence {
   }
 
   /** Returns an acknowledgement if the sender has asked for one, or if it lets the sender go on. */
-  takeAck(isDelayOver: boolean): PartOf<'ack'> | undefined {
+  takeAck(isDelayOver: boolean, limitWindow?: LimitWindow): PartOf<'ack'> | undefined {
     const rejected: { number: number; reason: Rejection }[] = []
     let unsettled = this.#missing
 
@@ -141,9 +146,15 @@ export class IncomingSequence {
       rejected.push({ number, reason })
     }
 
-    const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.unreadBytes)
+    const limitBytes = limitWindow?.(this.name, this.#uncountedBytes) ?? LINK_WINDOW_BYTES
+    const freeBytes = Math.max(0, LINK_WINDOW_BYTES - this.unreadBytes)
+    const windowBytes = Math.min(freeBytes, limitBytes)
+    this.#uncountedBytes = 0
+
+    // A slow reader reopens the window in large steps, and a download limit as soon as it can.
     const last = this.#lastAck
-    const hasReopened = windowBytes > last.windowBytes + LINK_WINDOW_BYTES / 4
+    const stepBytes = last.windowBytes === 0 && limitBytes < freeBytes ? 0 : LINK_WINDOW_BYTES / 4
+    const hasReopened = windowBytes > last.windowBytes + stepBytes
     const delayedBelow = isDelayOver ? 0 : this.#mayWaitBelow
     const hasSettledMore = unsettled > Math.max(last.unsettled, this.#base, delayedBelow)
     const holdsUpSender = this.name.lane !== 'streams' && this.#unreportedBytes >= BUSY_BYTES
@@ -205,6 +216,7 @@ export class IncomingSequence {
     if (fragment !== undefined) {
       this.#early.delete(this.#missing++)
       this.#earlyBytes -= fragment.data.length
+      this.#uncountedBytes += fragment.data.length
       this.#unreportedBytes += fragment.data.length + LINK_OVERHEAD_BYTES
     }
 

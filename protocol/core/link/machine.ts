@@ -35,7 +35,7 @@ import {
   type Part,
   type SequenceName,
 } from './frames.ts'
-import { type IncomingMessage, IncomingSequence } from './incoming-sequence.ts'
+import { type IncomingMessage, IncomingSequence, type LimitWindow } from './incoming-sequence.ts'
 import { BUSY_BYTES, type LinkSettings, MAIN_CONNECTION, PACKET_BYTES_MAX } from './limits.ts'
 import type { LinkQuality } from './link-meter.ts'
 import { OutgoingLane } from './outgoing-lane.ts'
@@ -212,6 +212,7 @@ export interface LinkOptions {
   readonly received: Received
   /** True while a feature needs the direct carrier, which is then watched even when it is idle. */
   readonly isHeld: () => boolean
+  readonly limitWindow?: LimitWindow
   /** Returns the observer for as long as this direct carrier is open, if there is one yet. */
   readonly observe?: (direct: DirectWatch) => LinkObserver | undefined
 }
@@ -577,7 +578,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     for (const sequence of this.#options.received.sequences) {
-      const ack = sequence.takeAck(this.#delayedAckAtMs === NEVER)
+      const ack = sequence.takeAck(this.#delayedAckAtMs === NEVER, this.#options.limitWindow)
       if (ack !== undefined) {
         const isStillUp = sequence.via === 'direct' ? this.direct : this.#relayWindowBytes
         this.#enqueue(isStillUp ? sequence.via : via, 'control', [ack])

@@ -78,10 +78,10 @@ export class OutgoingLane {
     let retries = 0
 
     for (const [priority, sequence] of this.sequences) {
-      const retriesBefore = sequence.retries
+      const { retries: retriesBefore, lacksAnswer } = sequence
       parts.push(...sequence.takeRepairs(via, hasQueue(priority), nowMs))
 
-      if (sequence.retries > retriesBefore) {
+      if (lacksAnswer && sequence.retries > retriesBefore) {
         retries = Math.max(retries, sequence.retries)
       }
     }

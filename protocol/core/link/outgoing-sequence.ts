@@ -90,6 +90,11 @@ export class OutgoingSequence {
     this.#firstUncopied = firstNumber
   }
 
+  /** False if we only wait for a closed window, and the receiver has answered our probes. */
+  get lacksAnswer(): boolean {
+    return this.#unsettled.length > 0 || this.#probe !== undefined
+  }
+
   /** An open window always takes one fragment, however small the window is. */
   hasRoomFor(dataBytes: number): boolean {
     if (this.unsettledBytes === 0) {
@@ -202,7 +207,8 @@ export class OutgoingSequence {
       }
     }
 
-    if (newest !== undefined) {
+    const hasReopened = this.#windowBytes === 0 && ack.windowBytes > 0
+    if (newest !== undefined || hasReopened) {
       this.retries = 0
       this.retryAtMs = NEVER
     }

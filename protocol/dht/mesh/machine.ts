@@ -79,6 +79,11 @@ export class MeshNode implements Machine<MeshInput, MeshEffect> {
     return this.#state.store.itemCount
   }
 
+  /** Number of requests that the node has answered from what it stores. */
+  get answered(): number {
+    return this.#router.answered
+  }
+
   get neighbours(): number {
     return this.#state.routingTable.size
   }

@@ -45,6 +45,8 @@ import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour, VerifiedItem } from './types.ts'
 
 export class RequestRouter {
+  /** How many requests we have answered from our own copies. */
+  answered = 0
   readonly #state: NodeState
   /**
    * The most recent lookups that this node has forwarded. Forwarding each only once prevents
@@ -106,6 +108,7 @@ export class RequestRouter {
     // id first.
     const localAnswer = answerFromStore(message, this.#state)
     if (localAnswer !== undefined) {
+      this.answered++
       return this.#state.send(requester, localAnswer)
     }
 

@@ -4,10 +4,13 @@
 // decision, and the members vote on it. The proposal is charged for the whole decision up front, so
 // the votes that follow never have to draw on the allowance.
 
+import { tryDecode } from '../../core/base/formats/basic-codecs.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import type { Cost } from '../../core/edge/allowance/account.ts'
+import { MESSAGE } from './crypto/wire.ts'
 import type { Epoch } from './epoch.ts'
 import { certificateBytes } from './history.ts'
+import { isFeatureKey } from './keys.ts'
 import type { Certificate, Message } from './types.ts'
 
 /**
@@ -53,6 +56,18 @@ export function costOfMessage(
   }
 
   return undefined
+}
+
+/**
+ * Returns true for a frame that a client sends without its user asking: a DAG's batch, or a
+ * decision that the edge has missed. Other members can cause any number of those, so they have an
+ * allowance of their own. When that is used up, the validators go on without the edge.
+ */
+export function isConsensusWrite(frame: Uint8Array): boolean {
+  const message = tryDecode(MESSAGE, frame)
+  return message?.kind === 'proposal'
+    ? isFeatureKey(message.proposal.key)
+    : message?.kind === 'certificate' || message?.kind === 'snapshot'
 }
 
 /** Charged with a snapshot's last page, because nothing is stored before that. */

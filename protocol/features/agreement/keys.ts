@@ -52,6 +52,9 @@ export function isHousekeepingKey(key: string): boolean {
   return isOneOf(key, ['device', 'withdrawn'])
 }
 
+/** True if the key belongs to another feature, such as the DAG, and not to the application. */
+export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
+
 /** True if only a moderator may propose the key. Proposing a new `owner` takes no such role. */
 export function needsModerator(key: string): boolean {
   return isOneOf(key, ['members', 'ban', 'role'])

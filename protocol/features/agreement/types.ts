@@ -150,6 +150,8 @@ export type Message =
   | Head
   | Answer
   | SnapshotPage
+  /** The edge has not stored a batch or an upload, because its sender's allowance is used up. */
+  | { readonly kind: 'unpaid' }
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

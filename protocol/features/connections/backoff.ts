@@ -10,7 +10,13 @@ import { RETRY_MS } from './limits.ts'
 /** Maximum number of peers whose failures are tracked. Beyond that, the oldest entry is evicted. */
 const BACKOFF_PEERS_MAX = 256
 const RETRY_MAX_MS = 5 * MINUTE_MS
-/** How long to avoid a peer that misbehaved or did not deliver messages. */
+/**
+ * A peer to which we have had a link has probably failed because one of us was overloaded. So its
+ * delay stays this short for that many failures, and a mesh heals soon after a peak of load.
+ */
+const PROVEN_RETRY_MAX_MS = 30_000
+const PROVEN_FAILURES_MAX = 30
+/** How long to avoid a peer that has misbehaved. */
 export const AVOID_MS = 10 * MINUTE_MS
 
 interface PeerBackoff {
@@ -23,6 +29,12 @@ interface PeerBackoff {
 
 export class Backoff {
   readonly #entries = new BoundedMap<string, PeerBackoff>(BACKOFF_PEERS_MAX)
+  readonly #provenPeers = new BoundedMap<string, true>(BACKOFF_PEERS_MAX)
+
+  /** Records that a link to the peer has opened. */
+  recordLink(peer: string): void {
+    this.#provenPeers.set(peer, true)
+  }
 
   /**
    * Records a failure, which doubles the delay before the next attempt. The delay is reset if
@@ -38,7 +50,9 @@ export class Backoff {
     const hasFailedRecently = last !== undefined && nowMs < last.untilMs + AVOID_MS
     const failures = hasFailedRecently ? last.failures : 0
 
-    const untilMs = nowMs + backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
+    const isProven = this.#provenPeers.has(peer) && failures < PROVEN_FAILURES_MAX
+    const untilMs =
+      nowMs + backoffMs(failures, RETRY_MS, isProven ? PROVEN_RETRY_MAX_MS : RETRY_MAX_MS)
     this.#entries.set(peer, { untilMs, failures: failures + 1, isAvoided })
   }
 

@@ -55,9 +55,8 @@ export const RATES = {
   uploadKbps: Number.POSITIVE_INFINITY,
   peerUploadKbps: Number.POSITIVE_INFINITY,
   /**
-   * The download limits apply to incoming streams and reliable channel messages. They are sent to
-   * the other peers, who respect them if they have called `enableConnections()`. Any other peer,
-   * such as a page with the default settings, ignores them and sends at full speed.
+   * The download limits apply to the files, streams and reliable channel messages that peers send
+   * over their links. They hold whatever the senders' settings are.
    */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,

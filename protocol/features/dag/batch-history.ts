@@ -1,6 +1,6 @@
 // Keeps the most recent decided batches, so that we can supply them to members who are behind.
 
-import { type Batch, totalBytes } from './batch.ts'
+import { type Batch, totalWeight } from './batch.ts'
 import { HISTORY_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
 
 export class BatchHistory {
@@ -15,7 +15,7 @@ export class BatchHistory {
   add(batch: Batch): void {
     this.#batches.push(batch)
 
-    while (this.#batches.length > LIFETIME_CHECKPOINTS || this.#countBytes() > HISTORY_BYTES_MAX) {
+    while (this.#batches.length > LIFETIME_CHECKPOINTS || this.#weigh() > HISTORY_BYTES_MAX) {
       this.#batches.shift()
     }
   }
@@ -28,7 +28,7 @@ export class BatchHistory {
     this.#batches = []
   }
 
-  #countBytes(): number {
-    return totalBytes(this.#batches.flatMap(({ vertices }) => vertices))
+  #weigh(): number {
+    return totalWeight(this.#batches.flatMap(({ vertices }) => vertices))
   }
 }

@@ -1,12 +1,12 @@
-// Applies a batch of changes to the DAG's data, and computes the next checkpoint.
-//
-// A *vertex* is one signed change. The members vote to make a *batch* of vertices final, and the
-// state of the data after that batch is a *checkpoint*. The result depends only on the vertices,
-// the previous checkpoint and the application's `apply`, so it is the same for all members.
+// Applies a batch to the DAG's data, and computes the next checkpoint. The result depends only on
+// the vertices, the previous checkpoint and the application's rules, so it is the same for all
+// members.
 
 import { decodeCbor, encodeCbor } from '../../core/base/formats/cbor.ts'
 import * as t from '../../core/base/formats/codec.ts'
 import {
+  type Append,
+  appendsOf,
   CHECKPOINT,
   type Checkpoint,
   computeDigest,
@@ -14,18 +14,28 @@ import {
   SUMMARY,
   type Vertex,
 } from './crypto/wire.ts'
-import { DATA_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
+import { DATA_BYTES_MAX, LIFETIME_CHECKPOINTS, weigh } from './limits.ts'
 import { recordOutcomes, withoutRepeats } from './outcomes.ts'
 
-/** Changes the data for one vertex, and returns false if the vertex has lost a conflict. */
-export type Apply = (vertex: Vertex, data: Map<string, unknown>) => boolean
+/**
+ * If an author's appends make the data too large, we try smaller parts of them. Each attempt
+ * applies the batch again, so their number is limited. This finds one culprit in a full batch.
+ */
+const SEARCH_ATTEMPTS_MAX = 26
+
+export interface Rules {
+  /** Checks an append on its own. */
+  validate(append: Append): boolean
+  /** Changes the data, and returns false if the append has lost a conflict. */
+  apply(append: Append, data: Map<string, unknown>): boolean
+}
 
 export interface Batch {
   /** The number of the checkpoint that this batch leads to. */
   readonly number: number
   /** In their final order. */
   readonly vertices: readonly Vertex[]
-  /** The encoded list of the vertices' ids, and whether each vertex was accepted. */
+  /** The encoded list of the vertices' ids, with the results of their appends. */
   readonly order: Uint8Array
   /** The encoded value that the members vote on: the tips, and hashes of the results. */
   readonly summary: Uint8Array
@@ -45,8 +55,10 @@ export const FIRST_CHECKPOINT: Checkpoint = {
   data: encodeCbor([new Map()], 'data'),
 }
 
-export const totalBytes = (vertices: readonly Vertex[]): number =>
-  vertices.reduce((sum, { bytes }) => sum + bytes.length, 0)
+export const weightOf = ({ bytes, appends }: Vertex): number => weigh(bytes.length, appends.length)
+
+export const totalWeight = (vertices: readonly Vertex[]): number =>
+  vertices.reduce((sum, vertex) => sum + weightOf(vertex), 0)
 
 /** Returns the data of a checkpoint as a new map, which the caller may change. */
 export const copyData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<string, unknown>
@@ -71,22 +83,30 @@ export function findTips(vertices: readonly Vertex[]): string[] {
 export function computeOutcome(
   before: Checkpoint,
   vertices: readonly Vertex[],
-  apply: Apply,
+  rules: Rules,
 ): BatchOutcome {
-  const firstAttempts = withoutRepeats(before, vertices)
-  const applied = applyWhatFits(before, firstAttempts, apply)
+  const appendsByVertex = new Map(vertices.map((vertex) => [vertex.id, appendsOf(vertex)]))
+  const valid = [...appendsByVertex.values()].flat().filter((append) => rules.validate(append))
+  const finalAppends = withoutRepeats(before, valid)
+  const { accepted, data } = applyWhatFits(before, finalAppends, rules)
 
   // A checkpoint lists the ids of final vertices until they expire, so that none is applied twice.
   const number = before.number + 1
   const finalIds = [...before.recent, ...vertices.map(({ id }) => id)]
   const recent = finalIds.filter((id) => !isExpired(id, number))
-  const authors = recordOutcomes(before, firstAttempts, applied.results)
-  const checkpoint: Checkpoint = { number, recent, authors, data: applied.data }
+  const authors = recordOutcomes(before, finalAppends, accepted)
+  const checkpoint: Checkpoint = { number, recent, authors, data }
 
-  const entries = firstAttempts.map(({ id }, index) => ({
-    id,
-    isAccepted: applied.results[index] ?? false,
-  }))
+  const finals = new Set(finalAppends)
+  const resultOf = (append: Append) => {
+    if (!finals.has(append)) {
+      return 'ignored'
+    }
+
+    return accepted.has(append) ? 'accepted' : 'declined'
+  }
+
+  const entries = [...appendsByVertex].map(([id, own]) => ({ id, results: own.map(resultOf) }))
   const order = t.encode(ORDER, entries)
   const summary = t.encode(SUMMARY, {
     checkpointNumber: number,
@@ -99,37 +119,48 @@ export function computeOutcome(
 }
 
 interface Applied {
-  /** The authors whose vertices were applied. Those of all other authors are declined. */
-  readonly authors: readonly string[]
-  /** Whether each vertex was accepted. */
-  readonly results: readonly boolean[]
+  /** The appends that were passed to `apply`. All others are declined. */
+  readonly admitted: ReadonlySet<Append>
+  readonly accepted: ReadonlySet<Append>
   readonly data: Uint8Array
 }
 
-/** Applies the vertices, but declines those of authors who would make the data too large. */
-function applyWhatFits(before: Checkpoint, vertices: readonly Vertex[], apply: Apply): Applied {
-  // Returns undefined if the vertices of these authors make the data too large.
-  const applyFor = (authors: readonly string[]): Applied | undefined => {
+/** Applies the appends, but declines those that would make the data too large. */
+function applyWhatFits(before: Checkpoint, appends: readonly Append[], rules: Rules): Applied {
+  let applied: Applied = { admitted: new Set(), accepted: new Set(), data: before.data }
+
+  // Applies a part together with all that we have admitted, and keeps the result if it fits.
+  const tryToAdmit = (part: readonly Append[]): boolean => {
+    const admitted = new Set([...applied.admitted, ...part])
     const map = copyData(before)
-    const results = vertices.map((vertex) => authors.includes(vertex.author) && apply(vertex, map))
+    const accepted = appends.filter((append) => admitted.has(append) && rules.apply(append, map))
     const data = encodeData(map)
+    if (data !== undefined) {
+      applied = { admitted, accepted: new Set(accepted), data }
+    }
 
-    return data && { authors, results, data }
+    return data !== undefined
   }
 
-  const authors = [...new Set(vertices.map(({ author }) => author))]
-  const allApplied = applyFor(authors)
-  if (allApplied !== undefined) {
-    return allApplied
+  if (tryToAdmit(appends)) {
+    return applied
   }
 
-  // Together, the vertices make the data too large. We add one author at a time and skip those who
-  // do not fit, so that a hostile author cannot get the vertices of the others declined.
-  let applied: Applied = { authors: [], results: vertices.map(() => false), data: before.data }
-  for (const author of authors) {
-    const withAuthor = applyFor([...applied.authors, author])
-    if (withAuthor !== undefined) {
-      applied = withAuthor
+  // Every author gets an attempt, so that a hostile one cannot get the others' appends declined.
+  const byAuthor = [...Map.groupBy(appends, ({ vertex }) => vertex.author).values()]
+  const misfits = byAuthor.filter((own) => !tryToAdmit(own))
+
+  // We halve what has not fitted, so that one append does not take its neighbours down with it.
+  const halve = (part: readonly Append[]) => {
+    const middle = Math.floor(part.length / 2)
+    return middle > 0 ? [part.slice(0, middle), part.slice(middle)] : []
+  }
+
+  const untried = misfits.flatMap(halve)
+  for (let attempts = 0; attempts < SEARCH_ATTEMPTS_MAX && untried.length > 0; attempts++) {
+    const part = untried.shift() as Append[]
+    if (!tryToAdmit(part)) {
+      untried.push(...halve(part))
     }
   }
 

@@ -3,7 +3,7 @@
 // *outcome* adds the resulting state. We keep all candidates until the decision, because the voters
 // may have locked on to any one of them, and could then decide no other.
 
-import { type Apply, type BatchOutcome, computeOutcome } from './batch.ts'
+import { type BatchOutcome, computeOutcome, type Rules } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
 import type { FindVertex, Pool } from './pool.ts'
 import type { BatchSummary } from './types.ts'
@@ -12,13 +12,13 @@ export class Candidates {
   /** The state from which all these batches start. */
   readonly checkpoint: Checkpoint
   readonly #pool: Pool
-  readonly #apply: Apply
+  readonly #rules: Rules
   readonly #byDigest = new Map<string, BatchOutcome>()
 
-  constructor(checkpoint: Checkpoint, pool: Pool, apply: Apply) {
+  constructor(checkpoint: Checkpoint, pool: Pool, rules: Rules) {
     this.checkpoint = checkpoint
     this.#pool = pool
-    this.#apply = apply
+    this.#rules = rules
   }
 
   find(digest: string): BatchOutcome | undefined {
@@ -27,7 +27,7 @@ export class Candidates {
 
   /** Computes and keeps the outcome of vertices that are in their final order. */
   add(vertices: readonly Vertex[]): BatchOutcome {
-    const outcome = computeOutcome(this.checkpoint, vertices, this.#apply)
+    const outcome = computeOutcome(this.checkpoint, vertices, this.#rules)
     this.#byDigest.set(outcome.batch.digest, outcome)
     return outcome
   }

@@ -1,4 +1,5 @@
-// The limits of a DAG, a graph of signed changes (*vertices*) to an application's data.
+// The limits of a DAG. Each change to the application's data is an *append*, and an author signs
+// one or more of them as a *vertex* of the graph.
 //
 // A received vertex first waits for its signature to be verified, and is then pending. The members
 // who vote, the *validators*, make pending vertices final in batches. The state of the data after
@@ -7,10 +8,12 @@
 import { KIB, MIB } from '../../core/base/units.ts'
 
 /**
- * Maximum encoded size of the application's value in a vertex. A vertex is signed in a format that
- * holds 16 KiB, which leaves 1 KiB for the ids of its parents.
+ * Maximum encoded size of a value, and of all appends that share a vertex. A vertex is signed in a
+ * format that holds 16 KiB, which leaves 1 KiB for the ids of its parents.
  */
 export const VALUE_BYTES_MAX = 15 * KIB
+/** Maximum number of appends in a vertex. One with more, or with none, is malformed. */
+export const APPENDS_MAX = 512
 /** Maximum number of parents. A vertex with more is malformed. */
 export const PARENTS_MAX = 8
 /**
@@ -20,14 +23,11 @@ export const PARENTS_MAX = 8
  */
 export const TIPS_MAX = 280
 /**
- * Maximum size of a batch, which is about 1,500 small vertices. Each takes at least 5.4 kB, because
- * of its post-quantum public key and signature.
+ * Maximum weight of a batch, which is 8,192 appends, or about 1,500 vertices. Each of those takes
+ * at least 5.4 kB, because of its post-quantum public key and signature.
  */
 export const BATCH_BYTES_MAX = 8 * MIB
-/**
- * Maximum encoded size of the application's data. An author's vertices in a batch are declined if
- * they would make the data larger.
- */
+/** Maximum encoded size of the application's data. Appends that would exceed it are declined. */
 export const DATA_BYTES_MAX = 4 * MIB
 /**
  * A vertex expires unless it becomes final within this many checkpoints. After that, nobody needs
@@ -36,9 +36,17 @@ export const DATA_BYTES_MAX = 4 * MIB
 export const LIFETIME_CHECKPOINTS = 32
 /**
  * A member keeps the final vertices of the last `LIFETIME_CHECKPOINTS` checkpoints, up to this
- * size. Older ones are pruned.
+ * weight. Older ones are pruned.
  */
 export const HISTORY_BYTES_MAX = 16 * MIB
+
+/**
+ * Returns a vertex's *weight*, which is what it counts against the limits on batches, the history
+ * and pending vertices. That is its size, but at least 1 KiB for each append, because even a tiny
+ * one takes time, memory and a place in the checkpoint.
+ */
+export const weigh = (bytes: number, appendCount: number): number =>
+  Math.max(bytes, appendCount * KIB)
 
 /** Returns how many hostile validators an agreement tolerates. */
 export const hostileMax = (validatorCount: number): number => Math.ceil(validatorCount / 3) - 1
@@ -49,11 +57,11 @@ export interface Roles {
   validators(): readonly string[]
 }
 
-/** Maximum size of the pending vertices of all members who do not vote, taken together. */
+/** Maximum weight of the pending vertices of all members who do not vote, taken together. */
 const NON_VALIDATORS_PENDING_BYTES_MAX = 2 * BATCH_BYTES_MAX
 
 /**
- * Returns how many bytes of one author's pending vertices a validator holds. Further ones are
+ * Returns the weight of one author's pending vertices that a validator holds. Further ones are
  * dropped, and `append` rejects.
  *
  * This limit bounds the memory that attackers can use. Fewer than a third of the validators are

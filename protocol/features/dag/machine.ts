@@ -1,4 +1,4 @@
-// The state machine of one member of a DAG, which is a graph of signed changes (*vertices*) that
+// The state machine of one member of a DAG, which is a graph of signed *vertices*, whose appends
 // all members apply in the same order. The members who vote, called validators, fix that order in
 // an agreement (protocol/features/agreement). The host verifies signatures and connects us to
 // that vote.
@@ -15,7 +15,7 @@
 import * as t from '../../core/base/formats/codec.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { RECENT_DECISIONS } from '../agreement/limits.ts'
-import { type Batch, FIRST_CHECKPOINT } from './batch.ts'
+import { type Batch, FIRST_CHECKPOINT, weightOf } from './batch.ts'
 import { BatchHistory } from './batch-history.ts'
 import { Candidates } from './candidates.ts'
 import * as wire from './crypto/wire.ts'
@@ -39,6 +39,8 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
   wakeAtMs: number | undefined
   readonly pool = new Pool()
   #checkpoint = FIRST_CHECKPOINT
+  /** When we last applied a decision, or skipped to one. */
+  #advancedAtMs = -Infinity
   readonly #history = new BatchHistory()
   readonly #context: DagContext
   readonly #effects: DagEffect[] = []
@@ -59,7 +61,7 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
 
   constructor(context: DagContext) {
     this.#context = context
-    this.#candidates = new Candidates(this.#checkpoint, this.pool, context.apply)
+    this.#candidates = new Candidates(this.#checkpoint, this.pool, context.rules)
     this.#turns = this.#createTurns()
     this.#syncServer = new SyncServer(context, this.pool, (digest) => this.#findBatch(digest))
     this.#syncClient = new SyncClient(context, this.#requests, {
@@ -102,6 +104,10 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
     this.#review.forgetClosed((id) => this.#context.isOpen(id))
 
     const hasAdvanced = this.#checkpoint !== checkpointBefore
+    if (hasAdvanced && input.kind !== 'restore') {
+      this.#advancedAtMs = nowMs
+    }
+
     if (!this.isBehind) {
       this.#propose(nowMs)
       this.#approveProposals(this.#createVertexLookup(validArrivals), nowMs)
@@ -171,7 +177,8 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
       requests.scheduleBy(nowMs + requests.waitMs)
 
       // With vertices to propose, we wake often to see whether our turn has begun.
-      this.wakeAtMs = pool.readyCount > 0 ? nowMs + TICK_MS : requests.dueAtMs
+      const tickAtMs = Math.min(nowMs + TICK_MS, this.#turns.findFirstTurnAfter(nowMs) ?? Infinity)
+      this.wakeAtMs = pool.readyCount > 0 ? tickAtMs : requests.dueAtMs
     } else {
       requests.cancel()
       this.wakeAtMs = undefined
@@ -192,14 +199,17 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
     const valid: wire.Vertex[] = []
 
     for (const vertex of unknown) {
-      if (!context.members().includes(vertex.author) || !context.validate(vertex)) {
+      // One valid append is enough, because a batch ignores the others.
+      const hasValidAppend = () =>
+        wire.appendsOf(vertex).some((each) => context.rules.validate(each))
+      if (!context.members().includes(vertex.author) || !hasValidAppend()) {
         this.#effects.push({ kind: 'dropped', reason: 'invalid' })
         continue
       }
 
       valid.push(vertex)
 
-      if (pool.hasRoomFor(vertex, context)) {
+      if (weightOf(vertex) <= pool.findRoomFor(vertex.author, context)) {
         pool.add(vertex)
       } else {
         this.#effects.push({ kind: 'dropped', reason: 'over-window' })
@@ -257,10 +267,11 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
 
     const { batchMs, mayPropose } = this.#context
 
-    // We wait `batchMs` for more vertices to join the batch, unless the oldest one is overdue.
+    // A checkpoint lets busy authors sign again (sharing.ts), so we give their vertices `batchMs`
+    // to arrive, unless the oldest one is overdue. On an idle DAG, that time has long passed.
     if (!this.#turns.isScheduled) {
       const isOverdue = this.pool.longestWait >= OVERDUE_CHECKPOINTS
-      this.#turns.schedule(nowMs + (isOverdue ? 0 : batchMs))
+      this.#turns.schedule(Math.max(nowMs, this.#advancedAtMs + (isOverdue ? 0 : batchMs)))
 
       if (isOverdue) {
         // The others may lack that vertex, so we invite one validator to fetch it from us.
@@ -364,7 +375,7 @@ export class DagMachine implements Machine<DagInput, DagEffect> {
   #adoptCheckpoint(checkpoint: wire.Checkpoint): void {
     this.#checkpoint = checkpoint
     this.#forgetDecisionsUpTo(checkpoint.number)
-    this.#candidates = new Candidates(checkpoint, this.pool, this.#context.apply)
+    this.#candidates = new Candidates(checkpoint, this.pool, this.#context.rules)
     this.#syncClient.reset()
     this.#restartProposing()
   }

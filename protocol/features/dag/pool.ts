@@ -1,5 +1,5 @@
 // Holds the pending vertices of a DAG for its state machine (machine.ts), and chooses which of them
-// to propose next. Each vertex is a signed change, which names earlier ones as its parents. The
+// to propose next. Each vertex holds signed appends, and names earlier ones as its parents. The
 // members vote to make a batch of them final, which yields the next numbered checkpoint. A batch is
 // identified by its *tips*, the vertices that have no child in it.
 //
@@ -7,10 +7,10 @@
 // Its field `seen` is the newest checkpoint that its author knew when making it. It is *ready* once
 // we have reached that checkpoint too, and each of its parents is settled or ready.
 //
-// `hasRoomFor` and `markReady` run for every arriving vertex, so they have indexes. The other
+// `findRoomFor` and `markReady` run for every arriving vertex, so they have indexes. The other
 // methods scan the pool, which is bounded.
 
-import { findTips, isExpired, totalBytes } from './batch.ts'
+import { findTips, isExpired, totalWeight, weightOf } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
 import { BATCH_BYTES_MAX, PARENTS_MAX, pendingBytesMax, type Roles, TIPS_MAX } from './limits.ts'
 
@@ -21,7 +21,7 @@ export type FindVertex = (id: string) => Vertex | undefined
 
 export class Pool {
   readonly #pending = new Map<string, Vertex>()
-  readonly #pendingBytesByAuthor = new Map<string, number>()
+  readonly #weightByAuthor = new Map<string, number>()
   /** The pending vertices that are not ready yet. */
   readonly #unready = new Set<Vertex>()
   /**
@@ -31,8 +31,12 @@ export class Pool {
   readonly #ready = new Map<string, number>()
   /** The final vertices that have not expired. */
   #recentFinalIds = new Set<string>()
-  /** The number of our newest checkpoint. */
   #checkpointNumber = 0
+
+  /** The number of our newest checkpoint. */
+  get checkpointNumber(): number {
+    return this.#checkpointNumber
+  }
 
   /** All vertices that are not settled yet, ready or not, by id. */
   get pending(): ReadonlyMap<string, Vertex> {
@@ -56,7 +60,7 @@ export class Pool {
 
     this.#pending.set(vertex.id, vertex)
     this.#unready.add(vertex)
-    this.#pendingBytesByAuthor.set(vertex.author, this.#authorBytesWith(vertex))
+    this.#addWeight(vertex)
   }
 
   /** An id begins with the vertex's `seen`, so the id alone tells whether it has expired. */
@@ -68,14 +72,14 @@ export class Pool {
     return this.isSettled(id) || this.#pending.has(id)
   }
 
-  /** Returns false if the vertex would take its author over the limit on pending vertices. */
-  hasRoomFor(vertex: Vertex, roles: Roles): boolean {
-    return this.#authorBytesWith(vertex) <= pendingBytesMax(vertex.author, roles)
+  /** Returns how much more this author's pending vertices may weigh. */
+  findRoomFor(author: string, roles: Roles): number {
+    return pendingBytesMax(author, roles) - (this.#weightByAuthor.get(author) ?? 0)
   }
 
-  /** Returns the size of an author's pending vertices together with this further one. */
-  #authorBytesWith({ author, bytes }: Vertex): number {
-    return (this.#pendingBytesByAuthor.get(author) ?? 0) + bytes.length
+  #addWeight(vertex: Vertex): void {
+    const { author } = vertex
+    this.#weightByAuthor.set(author, (this.#weightByAuthor.get(author) ?? 0) + weightOf(vertex))
   }
 
   /** Marks the vertices that have become ready, and returns them. */
@@ -116,9 +120,9 @@ export class Pool {
 
     this.#pruneReady()
 
-    this.#pendingBytesByAuthor.clear()
+    this.#weightByAuthor.clear()
     for (const vertex of this.#pending.values()) {
-      this.#pendingBytesByAuthor.set(vertex.author, this.#authorBytesWith(vertex))
+      this.#addWeight(vertex)
     }
   }
 
@@ -138,16 +142,17 @@ export class Pool {
 
   /**
    * Returns the parents for a new vertex: our previous one, which keeps our vertices in order, and
-   * the newest tips.
+   * the newest tips. Only a tab that proposes may name those. The validators might never accept a
+   * vertex that a hostile member has sent to us alone, and ours would then wait for it.
    */
-  parentsAfter(previousId?: string): string[] {
+  parentsAfter(previousId: string | undefined, canPropose: boolean): string[] {
     const parents = new Set<string>()
     if (previousId !== undefined && this.#ready.has(previousId)) {
       parents.add(previousId)
     }
 
-    // If no vertex is ready, the newest final one keeps the graph connected.
-    const ready = this.#readyVertices()
+    // Without a tip, the newest final one keeps the graph connected.
+    const ready = canPropose ? this.#readyVertices() : []
     const newestFinal = [...this.#recentFinalIds].slice(-1)
     const tips = ready.length > 0 ? findTips(ready) : newestFinal
 
@@ -243,7 +248,7 @@ export class Pool {
     }
 
     const vertices = [...ordered]
-    return vertices.length > 0 && totalBytes(vertices) <= BATCH_BYTES_MAX ? vertices : undefined
+    return vertices.length > 0 && totalWeight(vertices) <= BATCH_BYTES_MAX ? vertices : undefined
   }
 
   #readyVertices(): Vertex[] {

@@ -1,4 +1,4 @@
-// Decides when a member of a DAG requests the signed changes (*vertices*) that it lacks, and whom
+// Decides when a member of a DAG requests the vertices that it lacks, and whom
 // it asks. The DAG's state machine (machine.ts) sends the requests.
 //
 // A slow member has a *backlog* of messages whose signatures it has not verified yet. The vertices

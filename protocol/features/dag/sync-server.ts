@@ -5,17 +5,18 @@
 
 import { KeyedRateLimiter } from '../../core/base/token-bucket.ts'
 import { MEMBERS_MAX } from '../agreement/limits.ts'
-import { type Batch, totalBytes } from './batch.ts'
+import type { Batch } from './batch.ts'
 import type { Checkpoint, Message } from './crypto/wire.ts'
-import { answerBytesPerSecond, LIFETIME_CHECKPOINTS, type Roles } from './limits.ts'
+import { answerBytesPerSecond, type Roles } from './limits.ts'
+import { outcomeBytes } from './outcomes.ts'
 import type { Pool } from './pool.ts'
 import type { Peer } from './requests.ts'
 
 /**
- * How many requests of one member we answer. We keep the batches of `LIFETIME_CHECKPOINTS`
- * checkpoints, and the burst lets a member request them all.
+ * How many requests of one member we answer. One that does not vote requests every batch, and a
+ * busy DAG decides up to seven a second. The burst pays for our whole history.
  */
-const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
+const SYNC_RATE = { perSecond: 10, burst: 160 }
 
 export type SyncRequest = Extract<Message, { kind: 'sync' }>
 /** The message to send, unless we have nothing that the peer lacks. */
@@ -90,9 +91,12 @@ export class SyncServer {
 function answerBytes(answer: Answer): number {
   switch (answer.kind) {
     case 'checkpoint':
-      return answer.checkpoint.data.length
+      return answer.checkpoint.authors.reduce(
+        (sum, author) => sum + outcomeBytes(author),
+        answer.checkpoint.data.length,
+      )
     case 'vertices':
-      return totalBytes(answer.vertices)
+      return answer.vertices.reduce((sum, { bytes }) => sum + bytes.length, 0)
     case 'available':
     case 'nothing':
       return 0

@@ -44,6 +44,11 @@ export class Turns {
     return this.#firstTurnAtMs !== undefined
   }
 
+  /** Undefined unless the first turn is still to come. */
+  findFirstTurnAfter(nowMs: number): number | undefined {
+    return (this.#firstTurnAtMs ?? nowMs) > nowMs ? this.#firstTurnAtMs : undefined
+  }
+
   /** Starts the wait for our turn. Call this once we have something to propose. */
   schedule(firstTurnAtMs: number): void {
     this.#firstTurnAtMs = firstTurnAtMs

@@ -1,10 +1,8 @@
-// The inputs and effects of the DAG's state machine (machine.ts). Each vertex is one signed change.
-// The members vote (see protocol/features/agreement) to make a *batch* of vertices final, and
-// the state after it is a *checkpoint*.
+// The inputs and effects of the DAG's state machine (machine.ts).
 
 import type { Infer } from '../../core/base/formats/codec.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
-import type { Apply, Batch } from './batch.ts'
+import type { Batch, Rules } from './batch.ts'
 import type * as wire from './crypto/wire.ts'
 import type { Roles } from './limits.ts'
 import type { Peer } from './requests.ts'
@@ -12,11 +10,10 @@ import type { Peer } from './requests.ts'
 /** What the machine reads from the agreement and the application. */
 export interface DagContext extends Roles {
   readonly self: string
-  /** How long we collect vertices before we propose them. */
+  /** How long after a checkpoint we collect vertices, before we propose the next batch. */
   readonly batchMs: number
   readonly random: Random
-  readonly apply: Apply
-  validate(vertex: wire.Vertex): boolean
+  readonly rules: Rules
   /** The endpoints of members that are present, including our own other tabs and devices. */
   peers(): readonly Peer[]
   /** True if this tab votes, and the agreement has a quorum. */
@@ -63,7 +60,7 @@ export type DagEffect =
   /** `over-window` means that the vertex's author has too many pending vertices. */
   | { readonly kind: 'dropped'; readonly reason: 'invalid' | 'over-window' | 'rate-limited' }
   /**
-   * Our `apply` has computed something other than what the members decided, so we cannot continue.
+   * Our rules have computed something other than what the members decided, so we cannot continue.
    */
   | { readonly kind: 'mismatch' }
 

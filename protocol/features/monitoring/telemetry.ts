@@ -14,7 +14,7 @@ import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
 const spanCodec = t.record({
   /** The id of the trace. */
   id: t.bytes(16),
-  type: t.oneOf('message', 'request', 'topic message', 'task'),
+  type: t.oneOf('message', 'request', 'topic message', 'task', 'round'),
   isSender: t.flag,
   /** The path that a message took. A task is just `done`. */
   outcome: t.oneOf('failed', 'done', 'direct', 'relay'),

@@ -1,7 +1,7 @@
 // Tests that an append has its id at once, and that repeating it with that id reports its outcome
 // and never takes effect twice. The DAG counts tickets, so any repeat would show in its data.
 
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { DagOptions } from '../../../client/features/dag/index.ts'
 import { errorCode, MINUTE, type Sdk, SECOND, startTeam, type Tab } from '../../sim/clients/team.ts'
 import { numbers, watch } from '../members.ts'
@@ -11,12 +11,13 @@ import type * as Dags from './sdk.ts'
 const LONG_ABSENCE_CHECKPOINTS = 34
 
 const TICKETS: DagOptions<string, number> = {
+  validate: ({ value }) => value !== 'invalid',
   apply: ({ value }, data) =>
     value !== 'sold out' && Boolean(data.set(value, (data.get(value) ?? 0) + 1)),
 }
 
 /** Ada only appends. Bob and Cy vote, so nothing becomes final without both. */
-async function startShop() {
+async function startShop(dagOptions = TICKETS) {
   const team = await startTeam({
     vars: { FEATURES: '*', AGREEMENT_ROOMS: 'shop' },
     entries: ['test/contract/dag/sdk.ts'],
@@ -37,12 +38,13 @@ async function startShop() {
       const agreement = sdk.openAgreement(waypost.room('shop'), options)
       agreement.on('problem', () => {})
 
-      const dag = sdk.openDag(agreement, 'tickets', TICKETS)
+      const dag = sdk.openDag(agreement, 'tickets', dagOptions)
       const finalIds: string[] = []
-      dag.on('final', ({ id }) => finalIds.push(id))
+      const vertexIds = new Set<string>()
+      dag.on('final', ({ id, vertexId }) => vertexIds.add(vertexId) && finalIds.push(id))
 
       const append = (value: string, options = {}) => tab.run(() => dag.append(value, options))
-      return { tab, agreement, dag, finalIds, append }
+      return { tab, agreement, dag, finalIds, vertexIds, append }
     })
 
   const [ada, bob, cy] = [await open(tabs[0]), await open(tabs[1]), await open(tabs[2])]
@@ -148,4 +150,104 @@ it("does not let a member use up the id of another's append", async () => {
 
   await ada.append('opera', { id })
   expect([...ada.dag.data.keys()]).toEqual(['ballet', 'opera'])
+})
+
+describe('appends that share a vertex', () => {
+  it('each have their own outcome', async () => {
+    const { team, ada, bob } = await startShop()
+
+    const values = ['opera', 'invalid', 'sold out', 'ballet']
+    const codes = await ada.tab.run(() =>
+      Promise.all(values.map((each) => errorCode(ada.dag.append(each)))),
+    )
+    await team.advance(SECOND)
+
+    expect(codes).toEqual(['none', 'rejected', 'declined', 'none'])
+    expect([bob.vertexIds.size, [...bob.dag.data.keys()]]).toEqual([1, ['opera', 'ballet']])
+  })
+
+  it('each have their own proof', async () => {
+    const { sdk, ada } = await startShop()
+    const values = ['opera', 'ballet']
+
+    const verified = await ada.tab.run(async () => {
+      const results = await Promise.all(values.map((value) => ada.dag.append(value)))
+      const { id } = ada.agreement
+      return Promise.all(results.map(({ proof }) => sdk.verifyVertex(proof!, id!, 'tickets')))
+    })
+
+    expect(verified).toMatchObject(
+      values.map((value, index) => ({ value, index, id: ada.finalIds[index] })),
+    )
+  })
+
+  it('take effect once if they have the same id', async () => {
+    const { ada } = await startShop()
+
+    await ada.tab.run(() => {
+      const first = ada.dag.append('opera')
+      return Promise.all([first, ada.dag.append('opera', { id: first.id })])
+    })
+
+    expect(ada.dag.data.get('opera')).toBe(1)
+  })
+
+  it('are those of a steady stream, in their order', async () => {
+    const { team, ada, bob } = await startShop()
+
+    const ids: string[] = []
+    for (const _ of numbers(200)) {
+      ada.tab.start(() => ids.push(ada.dag.append('opera').id))
+      await team.advance(5)
+    }
+
+    await team.until(() => bob.finalIds.length === 200)
+    expect(bob.finalIds).toEqual(ids)
+    expect(bob.vertexIds.size).toBeLessThan(15)
+  })
+
+  it('still reach the validators while nothing is decided', async () => {
+    const { team, ada, bob, cy } = await startShop()
+    const pending: string[] = []
+    bob.dag.on('vertex', ({ value }) => pending.push(value))
+    await cy.tab.close()
+
+    for (const value of ['opera', 'ballet']) {
+      ada.tab.start(() => errorCode(ada.dag.append(value)))
+      await team.advance(100)
+    }
+
+    await team.advance(SECOND)
+    expect(pending).toEqual(['opera', 'ballet'])
+  })
+})
+
+it('does not make a lone append wait for a batch', async () => {
+  const { team, ada } = await startShop({ ...TICKETS, batchMs: MINUTE })
+  await ada.append('opera')
+  await team.advance(MINUTE)
+
+  const appending = watch(ada.tab, () => ada.dag.append('ballet'))
+  await team.advance(SECOND)
+
+  expect(appending.code).toBe('none')
+})
+
+it('accepts no other keys in the agreement of a DAG', async () => {
+  const { bob } = await startShop()
+
+  expect(await errorCode(bob.tab.run(() => bob.agreement.propose('junk', 1)))).toBe('rejected')
+})
+
+it('accepts no other keys in such an agreement before the DAG is opened again', async () => {
+  const { sdk, bob, cy } = await startShop()
+  await bob.append('opera')
+  const tab = await cy.tab.reload()
+  await tab.run((waypost) => {
+    const agreement = sdk.openAgreement(waypost.room('shop'))
+    agreement.on('problem', () => {})
+    return agreement.ready
+  })
+
+  expect(await errorCode(bob.tab.run(() => bob.agreement.propose('junk', 1)))).toBe('rejected')
 })

@@ -45,17 +45,20 @@ it('names the parents of pending and final vertices, in the same way for all mem
   const [ada, bob] = [await open(tabs[0]), await open(tabs[1])]
   await team.advance(5 * SECOND)
 
-  // Neither author knows of the other's vertex when both append at once.
+  // The first append is final at once. The next batch is then collected for `batchMs`.
   ada.append('root')
   await team.advance(SECOND)
+
+  // Neither author knows of the other's vertex when both append at once.
   ada.append('left')
   bob.append('right')
-  await team.advance(SECOND)
+  await team.advance(2 * SECOND)
   bob.append('merge')
   await team.advance(SECOND)
 
   const diamond = { root: [], left: ['root'], right: ['root'], merge: ['left', 'right'] }
-  expect([edgesOf(ada.pending), edgesOf(bob.pending), ada.final]).toEqual([diamond, diamond, []])
+  expect([edgesOf(ada.pending), edgesOf(bob.pending)]).toEqual([diamond, diamond])
+  expect(ada.final).toHaveLength(1)
 
   await team.until(() => ada.final.length === 4 && bob.final.length === 4)
   expect([edgesOf(ada.final), edgesOf(bob.final)]).toEqual([diamond, diamond])

@@ -44,9 +44,10 @@ it('settles a conflict in the same way for all members, with proofs that verify 
   const proof = history[1]?.proof as Uint8Array
   expect(await codeOf(verifyVertex(proof, id, 'other'))).toBe('unverified')
 
-  // These positions cover the vertex, its first outcome flag, and the decision.
-  const flagAt = 4 + Buffer.from(proof).readUInt32BE(0) + 4 + 1 + 45
-  for (const at of [0, 5, 16, 3_000, flagAt, flagAt + 200, proof.length - 1]) {
+  // These positions cover the vertex, the append's position, the first result, and the decision.
+  const positionAt = 4 + Buffer.from(proof).readUInt32BE(0) + 1
+  const resultAt = positionAt + 1 + 4 + 1 + 45 + 2
+  for (const at of [0, 5, 16, 3_000, positionAt, resultAt, resultAt + 200, proof.length - 1]) {
     expect(await codeOf(verifyVertex(proof.with(at, (proof[at] as number) ^ 1), id, 'seats'))).toBe(
       'unverified',
     )

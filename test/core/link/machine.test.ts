@@ -362,6 +362,20 @@ describe('a receiver that is merely slow', () => {
     pair.after(MINUTE_MS)
     expect(pair.outcomes).toEqual(Array(61).fill('relay'))
   })
+
+  it('is not reported as overdue while it answers the probes', () => {
+    const pair = new Pair()
+    pair.decide = ({ sequence, number }) =>
+      pair.dispatch(pair.b, { kind: 'verdict', sequence, number, rejection: undefined })
+
+    for (const _ of numbers(60)) {
+      pair.send(50_000)
+    }
+
+    pair.after(MINUTE_MS)
+
+    expect(pair.a.overdue).toEqual([])
+  })
 })
 
 describe('an acknowledgement', () => {

@@ -43,6 +43,7 @@ export class Side {
   readonly inputs: LinkInput[] = []
   readonly datagrams: Uint8Array[] = []
   readonly drops: DropReason[] = []
+  readonly overdue: LinkEffect[] = []
   /** Called for each part that this side transmits. */
   onPart: ((part: Part, via: PathName, connection: number) => void) | undefined
   /** The receiving application. It must pass each message to `World.accepts`, or to its inputs. */
@@ -175,6 +176,8 @@ export class World {
       side.datagrams.push(effect.data)
     } else if (effect.kind === 'drop') {
       side.drops.push(effect.reason)
+    } else if (effect.kind === 'overdue') {
+      side.overdue.push(effect)
     }
   }
 

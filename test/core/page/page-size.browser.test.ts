@@ -12,7 +12,7 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
  * These limits catch regressions, so each is 3% above what we last measured. Only the total is that
  * of a browser without native post-quantum algorithms.
  */
-const FIRST_BYTES_MAX = 76_000
+const FIRST_BYTES_MAX = 78_300
 const TOTAL_BYTES_MAX = 91_700
 
 /** Keeps the page from loading any script that its HTML does not name. */

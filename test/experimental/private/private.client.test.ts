@@ -2,15 +2,17 @@
 // users, and thirteen more users. The tests share this network and run concurrently, because each
 // one waits for many ticks.
 
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import {
   openPrivateRoutes,
   type PrivateRoutesOptions,
 } from '../../../client/experimental/private/index.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
+import { root } from '../../../scripts/paths.ts'
 import { codeOf } from '../../support/clients/clients.ts'
 import type { ConnectOptions } from '../../support/clients/connect.ts'
 import { LocalEdge } from '../../support/servers/local-edge.ts'
@@ -102,6 +104,22 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await until(() => expect(bob.received).toMatchObject([{ text, from: ada.waypost.id }]))
     expect(await bob.tips.request('and you?', { to: ada.waypost.id, ...PATIENT })).toBe('AND YOU?')
     expect([ada.received.length, bob.received.length]).toEqual([1, 1])
+  })
+
+  it("carry a small model's update, with the code of the recipe", async () => {
+    const page = readFileSync(join(root, 'docs/recipes/private-updates.md'), 'utf8')
+    const file = join(folder, 'updates.mts')
+    writeFileSync(file, /^\/\/ updates\.ts\n.*?(?=^```)/ms.exec(page)?.[0] ?? '')
+    const { sendUpdate, onUpdate } = await import(pathToFileURL(file).href)
+
+    const [ada, bob] = [user(11), user(12)]
+    const update = crypto.getRandomValues(new Uint8Array(13_258))
+    const arrived = new Promise((resolve) =>
+      onUpdate(bob.routes, (...args: unknown[]) => resolve(args)),
+    )
+    await sendUpdate(ada.routes, await bob.routes.address(PATIENT), update)
+
+    expect(await arrived).toEqual([update, ada.waypost.id])
   })
 
   it('leave a message in the mailbox of a peer that is offline', async () => {

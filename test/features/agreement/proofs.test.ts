@@ -222,7 +222,7 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
   const member = { self: cy, ledger, dispatch: (input: unknown) => given.push(input) }
-  const approvals = new ApprovalRequests(member as never)
+  const approvals = new ApprovalRequests(member as never, {} as never)
   approvals.addHandle({ addCleanup: (cleanup) => cleanup }, () => false)
   await Promise.resolve()
   await approvals.request({ ...proposal, proposer: bob })

@@ -10,17 +10,22 @@ import { Board, type Voter } from './board.ts'
 
 /** Enough decisions for everything before them to be pruned. */
 const LONG = RECENT_DECISIONS + 12
-/** The guide says that the default allowance pays for 1,250 proposals. This is 30% of it. */
-const SMALL_ALLOWANCE = { ALLOWANCE_SCALE: '0.3' }
-const PROPOSALS_A_DAY = 375
+/** The guide says that a validator's allowance pays for this many of a DAG's batches. */
+const BATCHES_A_DAY = 375
 const KEYS = ['key 0', 'key 1', 'key 2', 'key 3', 'key 4']
 
 type Voters = [Voter, Voter, Voter, Voter]
 
 const idsIn = ({ agreement }: Pick<Voter, 'agreement'>) => KEYS.map((key) => agreement.get(key)?.id)
 
-function readRows({ log }: Board) {
+function readRows({ log }: Pick<Board, 'log'>) {
   return new Map(log.storage.kv.list() as [string, unknown][])
+}
+
+/** Returns the numbers of the decisions that the edge has stored. */
+function listNumbers(board: Pick<Board, 'log'>): number[] {
+  const decisions = [...readRows(board)].filter(([key]) => key.startsWith('decision/'))
+  return decisions.map(([, row]) => (row as Certificate).number)
 }
 
 function restoreRows({ log, team }: Board, rows: ReadonlyMap<string, unknown>): void {
@@ -131,14 +136,15 @@ it('lets the members bring an edge up to date from a backup that is older than a
 })
 
 it('keeps a DAG running when the allowance is used up, and the edge catches up the next day', async () => {
-  const board = await Board.start(['ada'], SMALL_ALLOWANCE)
+  const board = await Board.start(['ada'])
   const [ada] = board.voters as Voters
-  const count = PROPOSALS_A_DAY + LONG
+  const count = BATCHES_A_DAY + LONG
   for (let index = 0; index < count; index++) {
     await ada.tab.run(() => ada.dag.append('one more'))
   }
 
-  expect([ada.agreement.error?.code, ada.dag.data.get('count')]).toEqual(['quota', count])
+  expect(ada.dag.data.get('count')).toBe(count)
+  expect(listNumbers(board)).not.toContain(count)
 
   const returned = await returnNextDay(board, ada)
   const { number } = await returned.tab.run(() => returned.agreement.propose('key 0', 'next day'))
@@ -158,17 +164,20 @@ it('charges nothing for a snapshot that the edge does not store', async () => {
   }
 
   const returned = await returnNextDay(board, ada)
-  expect(returned.agreement.error?.code).toBe('quota')
+  expect(listNumbers(board)).not.toContain(2 * RECENT_DECISIONS)
 
-  const states = await returned.tab.run(async (waypost) => {
-    const other = await board.sdk.openAgreement(waypost.room('other')).ready
-    for (let index = 0; index < 20; index++) {
-      await other.propose('key', index)
+  // A DAG's batches are paid from the same allowance as uploads.
+  await returned.tab.run(async (waypost) => {
+    const dag = board.sdk.openDag(board.sdk.openAgreement(waypost.room('other')), 'log')
+    for (let index = 0; index < 8; index++) {
+      await dag.append(index)
     }
-
-    return [other.state, other.error]
   })
-  expect(states).toEqual(['online', undefined])
+
+  const [, other] = [...board.team.edge.objects].findLast(([key]) =>
+    key.startsWith('AGREEMENT_LOGS'),
+  )!
+  expect(listNumbers({ log: other })).toHaveLength(8)
 })
 
 it('refuses a state in which the edge has left out a key, or has an older or invented value', async () => {

@@ -123,3 +123,127 @@ describe('a download limit', () => {
     expect(await secondsToSend(scene, eve, bob)).toBeCloseTo(3, 0)
   })
 })
+
+describe.each([
+  { path: 'direct', relayOnly: false },
+  { path: 'relay', relayOnly: true },
+])('a download limit, against default senders on the $path path,', ({ path, relayOnly }) => {
+  async function startScene(senderCount: number, downloadKbps: number) {
+    const scene = newScene()
+    const receiver = await scene.join(await scene.connect({ relayOnly }))
+    await set(scene, receiver, { downloadKbps })
+
+    const senders: Member[] = []
+    while (senders.length < senderCount) {
+      senders.push(await scene.join(await scene.connect({ relayOnly, features: [] })))
+    }
+
+    const receivedBytes = new Map<string, number>()
+    const count = (from: string, { length }: Uint8Array) =>
+      void receivedBytes.set(from, (receivedBytes.get(from) ?? 0) + length)
+
+    await scene.run(receiver, () => {
+      const channel = receiver.room.channel<Uint8Array>('data')
+      channel.on('message', (bytes, { from }) => count(from.id, bytes))
+      channel.on('file', async (offer, { from }) => {
+        for await (const bytes of offer.stream()) {
+          count(from.id, bytes)
+        }
+      })
+    })
+    await scene.wait(5_000)
+
+    const to = receiver.waypost.id
+    const sendFile = ({ room }: Member, bytes: number) =>
+      room.channel('data').sendFile(new File([new Uint8Array(bytes)], 'zeros'), { to })
+    const sendMessages = ({ room }: Member, bytes: number) => {
+      const send = () =>
+        room.channel('data').send(new Uint8Array(20_000), { to, timeoutMs: 600_000 })
+      return Promise.all(Array.from({ length: bytes / 20_000 }, send))
+    }
+
+    /** Starts a transfer of two minutes' worth from every sender, and collects their failures. */
+    const failures: unknown[] = []
+    const saturate = (send: (sender: Member, bytes: number) => Promise<unknown>) => {
+      for (const sender of senders) {
+        const bytes = Math.ceil((downloadKbps * 120) / 8 / 20) * 20_000
+        sender.page.after(0, () => send(sender, bytes).catch((error) => failures.push(error)))
+      }
+    }
+
+    return { scene, to, senders, receivedBytes, failures, saturate, sendFile, sendMessages }
+  }
+
+  it.each([
+    { kind: 'sendFile', senderCount: 1, kbps: 2_000 },
+    { kind: 'sendMessages', senderCount: 1, kbps: 2_000 },
+    { kind: 'sendFile', senderCount: 3, kbps: 1_000 },
+    { kind: 'sendFile', senderCount: 3, kbps: 100 },
+    { kind: 'sendMessages', senderCount: 2, kbps: 64 },
+  ] as const)(
+    'divides $kbps kbit/s among $senderCount who call $kind',
+    async ({ kind, senderCount, kbps }) => {
+      const measuredMs = kbps > 100 ? 20_000 : 120_000
+      const { scene, receivedBytes, failures, saturate, ...transfers } = await startScene(
+        senderCount,
+        kbps,
+      )
+
+      saturate(transfers[kind])
+      await scene.wait(measuredMs / 4)
+      receivedBytes.clear()
+      await scene.wait(measuredMs)
+
+      const shares = [...receivedBytes.values()].map(
+        (bytes) => (8 * bytes) / measuredMs / (kbps / senderCount),
+      )
+      expect(failures).toEqual([])
+      expect(shares).toHaveLength(senderCount)
+      expect(Math.min(...shares)).toBeGreaterThan(0.8)
+      expect(Math.max(...shares)).toBeLessThan(1.2)
+    },
+  )
+
+  it('counts the file and the messages of one sender together', async () => {
+    const { scene, receivedBytes, saturate, sendFile, sendMessages } = await startScene(1, 1_000)
+    saturate(sendFile)
+    saturate(sendMessages)
+    await scene.wait(10_000)
+    receivedBytes.clear()
+
+    await scene.wait(20_000)
+
+    expect([...receivedBytes.values()][0]).toBeLessThan(1.2 * 20 * 125_000)
+  })
+
+  it('keeps a throttled link on its path', async () => {
+    const { scene, senders, saturate, sendFile } = await startScene(1, 50)
+    const [sender] = senders as [Member]
+    saturate(sendFile)
+
+    const paths = new Set<unknown>()
+    for (let second = 0; second < 60; second++) {
+      await scene.wait(1_000)
+      paths.add((await scene.linksOf(sender))[0]?.via)
+    }
+
+    expect([...paths]).toEqual([path])
+  })
+
+  it.each(['sendFile', 'sendMessages'] as const)(
+    'lets a critical message overtake %s',
+    async (kind) => {
+      const { scene, to, senders, saturate, ...transfers } = await startScene(1, 100)
+      const [sender] = senders as [Member]
+      saturate(transfers[kind])
+      await scene.wait(3_000)
+
+      const beganAtMs = scene.world.nowMs
+      await scene.run(sender, () =>
+        sender.room.channel('data').send(Uint8Array.of(1), { to, priority: 'critical' }),
+      )
+
+      expect(scene.world.nowMs - beganAtMs).toBeLessThan(200)
+    },
+  )
+})

@@ -126,6 +126,25 @@ describe('the link pool', () => {
       15, 30, 60, 120, 240, 300, 300,
     ])
   })
+
+  it('retries a peer to which it has had a link every 30 s, but only thirty times', () => {
+    const pool = new Pool({ connectTimeoutMs: 1_000 })
+    pool.open('a', 'mesh')
+    pool.run(1)
+    pool.links.delete('a')
+    const log: string[] = []
+
+    for (let second = 0; second < 1_400; second++) {
+      pool.hold('mesh', 'a')
+      log.push(...pool.run(1))
+    }
+
+    const seconds = log
+      .filter((line) => line.includes('connect'))
+      .map((line) => Number.parseInt(line, 10))
+    const delays = seconds.slice(1).map((second, i) => second - (seconds[i] as number) - 1)
+    expect(delays).toEqual([...Array(29).fill(30), 300])
+  })
 })
 
 describe('the link pool’s fault detection', () => {

@@ -1,9 +1,6 @@
 // Append ids for the vertices that tests make without a client.
 
-import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
-import { APPEND_NONCE_BYTES, type AppendId } from '../../../protocol/features/dag/crypto/wire.ts'
+import { type AppendId, createAppendId } from '../../../protocol/features/dag/crypto/wire.ts'
 
-export function appendIdOf(number: number): AppendId {
-  return { timeMs: number, nonce: toBase64url(utf8(`${number}`.padStart(APPEND_NONCE_BYTES))) }
-}
+/** The number is the id's time, which alone tells these ids apart. */
+export const appendIdOf = (number: number): AppendId => createAppendId(number, () => {})

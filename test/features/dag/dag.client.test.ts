@@ -26,9 +26,14 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   const dags = await openAll(agreements.slice(0, 3))
   const host = getFeatureHost(clients[3], 'dag')
   const scope = deriveScope(agreements[3].id, 'seats')
-  const sign = (seat: string, agreement = scope) => {
-    const appendId = appendIdOf(1)
-    const value = encode(CONTENT, { appendId, parents: [], value: encodeCbor([seat], 'value') })
+  const announced: string[] = []
+  dags[0].on('vertex', ({ value }) => announced.push(value))
+
+  const sign = (seats: string, agreement = scope) => {
+    const appends = seats
+      .split(', ')
+      .map((seat, index) => ({ appendId: appendIdOf(index), value: encodeCbor([seat], 'value') }))
+    const value = encode(CONTENT, { parents: [], appends })
     return signProposal(host.suite.hash, host.self.key, {
       agreement,
       seen: 0,
@@ -42,7 +47,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
     await sign('the cockpit'),
     await sign('1A', deriveScope(agreements[3].id, 'other')),
     await sign('4A').then((vertex) => ({ bytes: vertex.bytes.with(40, 1) })),
-    await sign('2A'),
+    await sign('the cockpit, 2A'),
   ]
 
   const access = getOpenAgreement(agreements[3], 'test').getAccess()
@@ -68,7 +73,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
     await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
   }
 
-  expect(isDecided).toBe(false)
+  expect([isDecided, announced.toSorted()]).toEqual([false, ['2A', '3A']])
 })
 
 it('shows a promoted member the open proposals, which went only to the validators', async () => {

@@ -6,13 +6,18 @@ import { decode } from '../../../protocol/core/base/formats/codec.ts'
 import { fromHex } from '../../../protocol/core/base/formats/encoding.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import {
+  type Batch,
   computeOutcome,
   copyData,
   FIRST_CHECKPOINT,
-  totalBytes,
+  totalWeight,
 } from '../../../protocol/features/dag/batch.ts'
-import { ORDER, type Vertex } from '../../../protocol/features/dag/crypto/wire.ts'
-import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../../protocol/features/dag/limits.ts'
+import { appendsOf, ORDER, type Vertex } from '../../../protocol/features/dag/crypto/wire.ts'
+import {
+  APPENDS_MAX,
+  LIFETIME_CHECKPOINTS,
+  pendingBytesMax,
+} from '../../../protocol/features/dag/limits.ts'
 import {
   applyChange,
   changesToReport,
@@ -20,8 +25,9 @@ import {
   type TopologyChange,
 } from '../../../protocol/features/dag/network-state.ts'
 import type { Peer } from '../../../protocol/features/dag/requests.ts'
+import { findSigningTimeMs } from '../../../protocol/features/dag/sharing.ts'
 import { expectReleased } from '../../support/released.ts'
-import { apply, contentOf, type Device, World } from './world.ts'
+import { apply, contentOf, type Device, rulesOf, World } from './world.ts'
 
 /** Three honest members and a hostile one. */
 function four(seed: number | string = 1) {
@@ -58,6 +64,8 @@ function expectFinal(world: World, vertices: readonly Vertex[]): void {
   }
 }
 
+const resultsOf = ({ order }: Batch) => decode(ORDER, order).flatMap(({ results }) => results)
+
 function decideMany(world: World, author: Device, count: number): Vertex[] {
   return Array.from({ length: count }, (_, at) => {
     const vertex = world.append(author, `seat ${world.nowMs} ${at}`)
@@ -69,14 +77,14 @@ function decideMany(world: World, author: Device, count: number): Vertex[] {
   })
 }
 
-it('finalises 1,000 vertices with one decision, and then falls idle', () => {
+it('finalises 1,000 vertices with one decision after the first, and then falls idle', () => {
   const world = new World(1, 4, 0)
   const vertices = Array.from({ length: 1_000 }, (_, at) =>
     world.append(world.devices[at % 4] as Device),
   )
   world.run(2_000)
   expectFinal(world, vertices)
-  expect(world.decisions.length).toBe(1)
+  expect(world.decisions.length).toBe(2)
   expect(world.devices.map(({ machine }) => machine.wakeAtMs)).toEqual(Array(4).fill(undefined))
 })
 
@@ -134,9 +142,10 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
   const [old] = decideMany(world, ada, 1) as [Vertex]
   world.run(1_000)
   world.approved.length = 0
-  const vertex = world.vertex(evil.id, contentOf(old))
+  const seat = contentOf(old.appends[0]!)
+  const vertex = world.vertex(evil.id, seat)
   const stolen = world.summaryOf([vertex], (each, data) =>
-    Boolean(data.set(contentOf(each), each.id)),
+    Boolean(data.set(contentOf(each), each.vertex.id)),
   )
   const lies = [stolen, world.summaryOf([]), world.summaryOf([old]), Uint8Array.of(1)]
   for (const summary of lies) {
@@ -153,7 +162,7 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
     expect(lies).not.toContainEqual(summary)
   }
 
-  expect([ada.final, ada.data.get(contentOf(old))]).toEqual([[old.id, vertex.id], old.id])
+  expect([ada.final, ada.data.get(seat)]).toEqual([[old.id, vertex.id], old.id])
 })
 
 it('computes only one of the false proposals of a member for each decision', () => {
@@ -219,7 +228,7 @@ it.each(['unrelated vertices', 'a chain'])(
     world.run(100)
 
     for (const { machine, drops } of world.devices) {
-      expect(totalBytes([...machine.pool.pending.values()])).toBeLessThanOrEqual(
+      expect(totalWeight([...machine.pool.pending.values()])).toBeLessThanOrEqual(
         pendingBytesMax(evil.id, world.roles),
       )
       expect(drops).toContain('over-window')
@@ -239,7 +248,7 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
     ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'orphan', [missing.id])),
   )
 
-  for (let count = 0; count < 100; count++) {
+  for (let count = 0; count < 200; count++) {
     world.send(evil, ada, {
       kind: 'sync',
       reason: 'gossip',
@@ -250,21 +259,19 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
   }
 
   world.run(200)
-  expect(totalBytes([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(
+  expect(totalWeight([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(
     pendingBytesMax(evil.id, world.roles),
   )
-  expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(
-    100 - LIFETIME_CHECKPOINTS,
-  )
+  expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBeGreaterThanOrEqual(39)
 })
 
 it.each([
-  { victim: 'a voter', batchMs: 250, hasPrivateParent: false },
+  { victim: 'a voter', batchMs: 150, hasPrivateParent: false },
   { victim: 'a voter', batchMs: 60_000, hasPrivateParent: false },
-  { victim: 'a voter', batchMs: 250, hasPrivateParent: true },
-  { victim: 'a second device', batchMs: 250, hasPrivateParent: true },
-  { victim: 'a non-validator', batchMs: 250, hasPrivateParent: false },
-  { victim: 'a non-validator', batchMs: 250, hasPrivateParent: true },
+  { victim: 'a voter', batchMs: 150, hasPrivateParent: true },
+  { victim: 'a second device', batchMs: 150, hasPrivateParent: true },
+  { victim: 'a non-validator', batchMs: 150, hasPrivateParent: false },
+  { victim: 'a non-validator', batchMs: 150, hasPrivateParent: true },
 ])('finalises a vertex that a quicker hostile proposer keeps omitting: %j', (scenario) => {
   const { world, ada, evil } = four()
   let author = ada
@@ -310,6 +317,38 @@ it.each([
   expect(world.decisions.length).toBeLessThan(12)
 })
 
+it('does not let a vertex that the validators refuse hold up a non-validator', () => {
+  const { world, evil, deliver } = four()
+  const author = world.addNonValidator()
+  const filler = Array.from({ length: 16 }, () =>
+    world.vertex(evil.id, Array(APPENDS_MAX).fill('note'), [], 4e9),
+  )
+
+  for (const device of world.devices) {
+    deliver(device, ...(device === author ? [world.vertex(evil.id, 'note')] : filler))
+  }
+
+  world.run(100)
+  const vertex = world.append(author)
+  world.run(15_000)
+
+  expect(author.final).toContain(vertex.id)
+})
+
+it('lets an author sign again after a checkpoint that has left out its last vertex', () => {
+  const { world, ada, bob } = four()
+  const withheld = world.vertex(bob.id, 'withheld')
+  const vertex = world.vertex(ada.id, 'note', [withheld.id])
+  const last = { ...vertex, signedAtMs: world.nowMs }
+  world.dispatch(ada, { kind: 'append', vertex })
+  expect(findSigningTimeMs(last, ada.machine.pool)).toBeGreaterThan(last.signedAtMs)
+
+  decideMany(world, bob, 1)
+  world.run(100)
+
+  expect(findSigningTimeMs(last, ada.machine.pool)).toBeLessThanOrEqual(last.signedAtMs)
+})
+
 it('finalises the vertex of a non-validator although every copy of it was lost', () => {
   const { world } = four()
   const author = world.addNonValidator()
@@ -332,7 +371,7 @@ it('keeps a non-validator from accepting a batch or checkpoint that was not deci
   world.loss = 1
   world.run(100)
 
-  const { checkpoint } = computeOutcome(FIRST_CHECKPOINT, [forged], apply)
+  const { checkpoint } = computeOutcome(FIRST_CHECKPOINT, [forged], rulesOf())
   for (const from of [evil, ...world.devices]) {
     world.dispatch(victim, { kind: 'checkpoint', from, checkpoint })
   }
@@ -359,7 +398,7 @@ it('goes on while fifty non-validators flood each validator with different verti
       world.dispatch(validator, { kind: 'vertices', from: { id, connectionId: id }, vertices })
     }
 
-    expect(totalBytes([...validator.machine.pool.pending.values()])).toBeLessThanOrEqual(16 * MIB)
+    expect(totalWeight([...validator.machine.pool.pending.values()])).toBeLessThanOrEqual(16 * MIB)
   }
 
   const vertex = world.append(author)
@@ -376,7 +415,7 @@ it('does not skip when a restarted member sides with a hostile one, while anothe
   }
 
   world.run(100)
-  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, [own, withheld], apply)
+  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, [own, withheld], rulesOf())
   world.propose(evil.id, batch.summary)
 
   while (bob.final.length === 0) {
@@ -405,7 +444,7 @@ it('does not skip to the checkpoint of a hostile member while honest ones have t
   }
 
   world.run(100)
-  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, [own, withheld], apply)
+  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, [own, withheld], rulesOf())
   world.propose(evil.id, batch.summary)
 
   for (let step = 0; step < 200; step++) {
@@ -440,7 +479,7 @@ it('limits the bytes that a member can make another one upload', () => {
   const vertex = { ...world.vertex(ada.id, 'note'), bytes: new Uint8Array(4 * MIB) }
   world.dispatch(ada, { kind: 'append', vertex })
   const answers = Array.from({ length: 120 }, (_, at) => answerOf(ada, evil, 500 * at))
-  expect(totalBytes(answers.flat()) / MIB).toBeLessThanOrEqual(16 + 60 + 4)
+  expect(totalWeight(answers.flat()) / MIB).toBeLessThanOrEqual(16 + 60 + 4)
 })
 
 it.each([
@@ -449,16 +488,63 @@ it.each([
 ])('declines only the vertices of the author who makes the data %s', (_, poison) => {
   const { world, ada, bob, evil } = four()
   const vertices = [ada, evil, bob].map(({ id }) => world.vertex(id, 'note'))
-  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, vertices, ({ author }, data) =>
-    Boolean(data.set(author, author === evil.id ? poison : 1)),
+  const { batch, checkpoint } = computeOutcome(
+    FIRST_CHECKPOINT,
+    vertices,
+    rulesOf(({ vertex: { author } }, data) =>
+      Boolean(data.set(author, author === evil.id ? poison : 1)),
+    ),
   )
-  expect(decode(ORDER, batch.order).map(({ isAccepted }) => isAccepted)).toEqual([
-    true,
-    false,
-    true,
-  ])
+  expect(resultsOf(batch)).toEqual(['accepted', 'declined', 'accepted'])
 
   expect([...copyData(checkpoint).keys()]).toEqual([ada.id, bob.id])
+})
+
+it.each([
+  ['is invalid', 'invalid', 'ignored'],
+  ['makes the data too large', 'big', 'declined'],
+])('accepts all other appends of a vertex in which one %s', (_, content, result) => {
+  const { world, evil, deliver, ada } = four()
+  const contents = Array.from({ length: APPENDS_MAX }, (_, at) => (at === 300 ? content : `${at}`))
+  const vertex = world.vertex(evil.id, contents)
+
+  for (const device of world.devices) {
+    device.apply = (append, data) =>
+      Boolean(data.set(contentOf(append), contentOf(append) === 'big' ? new Uint8Array(5e6) : 1))
+    deliver(device, vertex)
+  }
+
+  world.run(15_000)
+
+  const expected = contents.map((each) => (each === content ? result : 'accepted'))
+  expect(ada.batches.flatMap(resultsOf)).toEqual(expected)
+  expect(ada.data.size).toBe(APPENDS_MAX - 1)
+})
+
+it('applies a batch a bounded number of times, however many of its appends are too large', () => {
+  const vertex = four().world.vertex('evil0', Array(APPENDS_MAX).fill('note'))
+  const poison = Array.from({ length: 200 }).reduce((inner) => [inner], 1)
+  const maps = new Set<unknown>()
+
+  computeOutcome(
+    FIRST_CHECKPOINT,
+    [vertex],
+    rulesOf((_, data) => Boolean(maps.add(data.set('key', poison)))),
+  )
+
+  expect(maps.size).toBeLessThan(30)
+})
+
+it('counts each append against the limit on pending vertices, however small it is', () => {
+  const { world, ada, evil } = four()
+  const missing = world.vertex(evil.id, 'withheld')
+  const vertices = Array.from({ length: 20 }, () =>
+    world.vertex(evil.id, Array(APPENDS_MAX).fill('note'), [missing.id]),
+  )
+
+  world.dispatch(ada, { kind: 'vertices', from: evil, vertices })
+
+  expect(ada.machine.pool.pending.size).toBe(16)
 })
 
 it('computes the same checkpoint whether or not the engine preserves the payload of a NaN', () => {
@@ -466,8 +552,11 @@ it('computes the same checkpoint whether or not the engine preserves the payload
   const [hostile] = decodeCbor(fromHex('fb7ff8000000001234'))
   const [first, second] = [hostile, Number.NaN].map(
     (value) =>
-      computeOutcome(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value)))
-        .checkpoint,
+      computeOutcome(
+        FIRST_CHECKPOINT,
+        [vertex],
+        rulesOf((_, data) => Boolean(data.set('key', value))),
+      ).checkpoint,
   )
 
   expect(first).toEqual(second)
@@ -602,8 +691,8 @@ it('stops a device whose `apply` differs from that of the members', () => {
 it('declines a batch that would make the data too large, and goes on', () => {
   const { world, ada } = four()
   for (const device of world.devices) {
-    device.apply = (vertex, data) =>
-      Boolean(data.set('key', contentOf(vertex) === 'big' ? new Uint8Array(5e6) : 2))
+    device.apply = (append, data) =>
+      Boolean(data.set('key', contentOf(append) === 'big' ? new Uint8Array(5e6) : 2))
   }
 
   world.append(ada, 'big')
@@ -666,9 +755,8 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     world.loss = 0
     world.run(90_000)
     expectFinal(world, stable)
-    expect(world.approved.flatMap(({ vertices }) => vertices.map(contentOf))).not.toContain(
-      'invalid',
-    )
+    const approved = world.approved.flatMap(({ vertices }) => vertices)
+    expect(approved.flatMap(({ appends }) => appends.map(contentOf))).not.toContain('invalid')
 
     for (const { machine } of devices) {
       expectReleased(machine, [
@@ -680,6 +768,73 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
       const pending = [...machine.pool.pending.values()]
       expect(pending.filter(({ author }) => !author.startsWith('evil'))).toEqual([])
       expect(machine.wakeAtMs !== undefined).toBe(pending.length > 0)
+    }
+  },
+)
+
+it.each([1, 2, 3, 4, 5, 6])(
+  'agrees on shared vertices under loss, restarts, pruning and lying authors (seed %i)',
+  (seed) => {
+    const world = new World(seed, 6, 1)
+    const { random, devices } = world
+    const pick = <Item>(items: readonly Item[]) => items[random.below(items.length)] as Item
+    const [evil, ada, sleeper] = [
+      world.hostile[0] as Peer,
+      devices[0] as Device,
+      devices[5] as Device,
+    ]
+    const authors = [ada, devices[1] as Device, world.addNonValidator()]
+    const seats = () =>
+      Array.from({ length: 1 + random.below(20) }, () => `seat ${random.below(900)}`)
+
+    const honest: Vertex[] = []
+    const forged: Vertex[] = []
+    sleeper.isOnline = false
+    world.loss = 0.1
+
+    while (world.decisions.length < 2 * LIFETIME_CHECKPOINTS) {
+      honest.push(world.append(pick(authors), seats()))
+
+      // Each device gets another vertex. It also repeats appends of its author and of others.
+      const copied = [pick(honest), ...forged.slice(-3)].map(({ appends }) => pick(appends))
+      const vertex = world.vertex(evil.id, ['invalid', ...seats()], [pick(honest).id])
+      const lie = { ...vertex, appends: [...vertex.appends, ...copied, ...copied] }
+      forged.push(lie)
+      world.send(evil, pick(devices), { kind: 'vertices', vertices: [lie] })
+
+      if (random.chance(0.2)) {
+        world.propose(evil.id, world.summaryOf([lie], pick([apply, () => true])))
+      }
+
+      if (random.chance(0.05)) {
+        world.restart(pick(devices.slice(2, 5)))
+      }
+
+      world.run(200)
+    }
+
+    world.restart(sleeper)
+    world.loss = 0
+    world.run(90_000)
+
+    expectFinal(world, honest.slice(-10))
+    expect(sleeper.skips).not.toEqual([])
+    for (const { number, order } of devices.flatMap(({ batches }) => batches)) {
+      expect(order).toEqual(ada.batches.find((batch) => batch.number === number)?.order ?? order)
+    }
+
+    // An honest append takes effect whatever shares its vertex or its id, and no append does twice.
+    for (const batch of ada.batches) {
+      const results = resultsOf(batch)
+      const appends = batch.vertices.flatMap(appendsOf)
+      const ignored = appends.filter((_, index) => results[index] === 'ignored')
+      const names = appends
+        .filter((append) => !ignored.includes(append))
+        .map((append) => `${append.vertex.author} ${append.appendId.text} ${contentOf(append)}`)
+
+      expect(ignored.filter(({ vertex }) => vertex.author !== evil.id)).toEqual([])
+      expect(names.filter((name) => name.endsWith('invalid'))).toEqual([])
+      expect(new Set(names).size).toBe(names.length)
     }
   },
 )

@@ -6,6 +6,7 @@ import {
   CONTENT,
   MESSAGE,
   ORDER,
+  OUTCOMES,
   PROOF,
   SUMMARY,
 } from '../../../protocol/features/dag/crypto/wire.ts'
@@ -20,4 +21,5 @@ export const decoders: Decoders = {
     proof: ofCodec(PROOF),
     message: ofCodec(MESSAGE),
   },
+  'protocol/features/dag/outcomes.ts': { outcomes: ofCodec(OUTCOMES) },
 }

@@ -33,8 +33,9 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 it('bounds the pending vertices of a member', async () => {
-  const { agreements } = await agree(1, edge.url)
-  const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 }).ready
+  // The second member does not open the DAG, so nothing is decided.
+  const { agreements } = await agree(2, edge.url)
+  const dag = await openDag(agreements[0], 'log').ready
   const count = countVertices(dag)
   const append = () => dag.append(new Uint8Array(15_000), { timeoutMs: 390_000 })
   expect(await codeOf(Promise.all(Array.from({ length: 420 }, append)))).toBe('queue-full')
@@ -82,7 +83,7 @@ it('stores a batch once, however often a member proposes it', async () => {
   const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
   const { storage, signal } = getFeatureHost(clients[(first + 1) % 4] as ReadyWaypost, 'dag')
   const commit = vi.spyOn(storage, 'commit')
-  const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 }).ready
+  const dag = await openDag(voter, 'seats').ready
   const access = getOpenAgreement(evil, 'test').getAccess()
   const own = await openDag(evil, 'seats').ready
   const summary = Promise.withResolvers<unknown>()

@@ -81,10 +81,9 @@ class Device {
     const { epoch, open } = this.#member.ledger
     this.#dag = new DagMachine({
       self: peer.id,
-      batchMs: 250,
+      batchMs: 150,
       random: () => world.agreement.random.unit(),
-      apply: () => true,
-      validate: () => true,
+      rules: { validate: () => true, apply: () => true },
       members: () => epoch.members,
       validators: () => epoch.validators,
       peers: () => world.devices.filter((each) => each !== this),
@@ -99,12 +98,13 @@ class Device {
     const { pool, checkpoint } = this.#dag
     const vertex = {
       id: `${checkpoint.number}.${computeDigest(utf8(`${this.#world.appended++}`))}`,
-      appendId: appendIdOf(this.#world.appended),
       author: this.id,
       seen: checkpoint.number,
-      parents: pool.parentsAfter(),
+      parents: pool.parentsAfter(undefined, true),
       timeMs: 0,
-      value: encodeCbor(['note'], 'value'),
+      appends: [
+        { appendId: appendIdOf(this.#world.appended), value: encodeCbor(['note'], 'value') },
+      ],
       bytes: VERTEX_BYTES,
     }
 

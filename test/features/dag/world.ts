@@ -7,10 +7,10 @@
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import {
-  type Apply,
   type Batch,
   computeOutcome,
   copyData,
+  type Rules,
 } from '../../../protocol/features/dag/batch.ts'
 import {
   computeDigest,
@@ -26,13 +26,14 @@ import { appendIdOf } from './append-ids.ts'
 /** The size of a real vertex with a small value. All simulated vertices share these bytes. */
 const BYTES = new Uint8Array(5_400)
 
-export const contentOf = ({ value }: Vertex) => decodeCbor(value)[0] as string
-const validate = (vertex: Vertex) => contentOf(vertex) !== 'invalid'
-/** The first vertex that names a seat gets it. */
-export const apply: Apply = (vertex, data) => {
-  const seat = contentOf(vertex)
-  return !seat.startsWith('seat') || (!data.has(seat) && Boolean(data.set(seat, vertex.id)))
+export const contentOf = ({ value }: { value: Uint8Array }) => decodeCbor(value)[0] as string
+const validate: Rules['validate'] = (append) => contentOf(append) !== 'invalid'
+/** The first append that names a seat gets it. */
+export const apply: Rules['apply'] = (append, data) => {
+  const seat = contentOf(append)
+  return !seat.startsWith('seat') || (!data.has(seat) && Boolean(data.set(seat, append.vertex.id)))
 }
+export const rulesOf = (rule: Rules['apply'] = apply): Rules => ({ validate, apply: rule })
 
 export class Device implements Peer {
   readonly id: string
@@ -44,6 +45,8 @@ export class Device implements Peer {
   /** The final vertices that the device has seen, and the checkpoints to which it has skipped. */
   readonly final: string[] = []
   readonly skips: number[] = []
+  /** The batches that the device has applied, in all of its lives. */
+  readonly batches: Batch[] = []
   readonly drops: string[] = []
   mismatches = 0
   previous: string | undefined
@@ -70,7 +73,7 @@ interface Proposal {
 export class World {
   nowMs = 0
   loss = 0
-  batchMs = 250
+  batchMs = 150
   readonly random: Random
   readonly devices: Device[] = []
   readonly hostile: Peer[]
@@ -128,8 +131,7 @@ export class World {
       self: device.id,
       batchMs: this.batchMs,
       random: () => this.random.unit(),
-      apply: (vertex, data) => device.apply(vertex, data),
-      validate,
+      rules: rulesOf((append, data) => device.apply(append, data)),
       ...this.roles,
       hasBacklog: () => false,
       peers: () =>
@@ -165,29 +167,31 @@ export class World {
 
   vertex(
     author: string,
-    content: string,
+    contents: string | readonly string[],
     parents: readonly string[] = [],
     seen = this.decisions.length,
   ): Vertex {
     const id = `${seen}.${computeDigest(utf8(`${this.#count++}`))}`
     return {
       id,
-      appendId: appendIdOf(this.#count),
       author,
       seen,
       parents,
       timeMs: 0,
-      value: encodeCbor([content], 'value'),
+      appends: [contents].flat().map((content) => ({
+        appendId: appendIdOf(this.#count++),
+        value: encodeCbor([content], 'value'),
+      })),
       bytes: BYTES,
     }
   }
 
-  append(device: Device, content = 'note'): Vertex {
+  append(device: Device, content: string | readonly string[] = 'note'): Vertex {
     const { pool, checkpoint } = device.machine
     const vertex = this.vertex(
       device.id,
       content,
-      pool.parentsAfter(device.previous),
+      pool.parentsAfter(device.previous, device.votes),
       checkpoint.number,
     )
 
@@ -206,8 +210,8 @@ export class World {
 
   /** Returns the summary of a batch that follows the first device's checkpoint. */
   summaryOf(vertices: readonly Vertex[], rule = apply): Uint8Array {
-    return computeOutcome((this.devices[0] as Device).machine.checkpoint, vertices, rule).batch
-      .summary
+    return computeOutcome((this.devices[0] as Device).machine.checkpoint, vertices, rulesOf(rule))
+      .batch.summary
   }
 
   propose(proposer: string, summary: Uint8Array): void {
@@ -280,6 +284,7 @@ export class World {
       if (effect.batch === undefined) {
         device.skips.push(effect.checkpoint.number)
       } else {
+        device.batches.push(effect.batch)
         device.final.push(...effect.batch.vertices.map(({ id }) => id))
       }
     }

@@ -201,7 +201,7 @@ function featureProblem(path: string, target: string): string | undefined {
   // In place of Yjs itself, they import what the documents re-export.
   const isEntry =
     (to.layer === 'client' && to.rest === PUBLIC_ENTRY) || target === DOCUMENT_INTERNALS
-  if (/^dashboard\/(?:playground|gossip)\/device\//.test(path) && isEntry) {
+  if (/^dashboard\/(?:playground|mesh)\/device\//.test(path) && isEntry) {
     return undefined
   }
 

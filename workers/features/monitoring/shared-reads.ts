@@ -4,7 +4,6 @@
 // arrive while it loads. It is also shared with the other isolates of a data centre.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
-import { isDiskNearlyFull } from '../../../protocol/core/edge/allowance/disk-state.ts'
 import { findDiskRefusal } from '../../../protocol/core/edge/allowance/full-disk.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/allowance/quota.ts'
 import { judgeWithoutService, type Verdict } from '../../../protocol/core/edge/verdict.ts'
@@ -13,6 +12,7 @@ import {
   metricsService,
   type NetworkStatus,
 } from '../../../protocol/features/monitoring/service.ts'
+import { isDiskNearlyFull } from '../../core/disk-state.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { counters } from '../../core/metrics/counters.ts'
 import { logFailure } from '../../core/metrics/log.ts'

@@ -81,9 +81,14 @@ function refusal(problem: string, advice = 'raise ALLOWANCE_SCALE, or wait until
 /** Who draws on an account, and what for. */
 type Drawer = Pick<ChargedAccount, 'isUser' | 'purpose'>
 
-/** Names the account in the ledger. A user has a second one for automatic writes. */
-export function accountName({ accountId, isUser, purpose }: ChargedAccount): string {
-  return isUser && purpose === 'automatic' ? `${accountId}/automatic` : `${accountId}`
+/** Returns true if the write has an allowance apart from its payer's ordinary one. */
+const hasOwnAllowance = ({ isUser, purpose }: Drawer) =>
+  purpose === 'consensus' || (isUser && purpose === 'automatic')
+
+/** Names the account in the ledger. */
+export function accountName(account: ChargedAccount): string {
+  const { accountId, purpose } = account
+  return hasOwnAllowance(account) ? `${accountId}/${purpose}` : `${accountId}`
 }
 
 export class Account {
@@ -174,6 +179,10 @@ export class Account {
   }
 
   #findLimit({ isUser, purpose }: Drawer): Cost {
+    if (purpose === 'consensus') {
+      return this.#scaled(DAILY_ALLOWANCES.consensus)
+    }
+
     const isAutomatic = purpose === 'automatic'
     return isUser
       ? this.#scaled(DAILY_ALLOWANCES[isAutomatic ? 'automatic' : 'user'])

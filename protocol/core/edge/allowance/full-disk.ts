@@ -25,3 +25,10 @@ export function findDiskRefusal(
 
   return isRefused ? quotaError("the edge's disk is nearly full") : undefined
 }
+
+/**
+ * The name of the global flag that holds the newest report. It is global, because the wrapper that
+ * receives the reports (workers/self-hosted.ts) is bundled apart from the edge. Under
+ * `waypost serve`, the Worker and all of its objects share one isolate.
+ */
+export const DISK_NEARLY_FULL = Symbol.for('waypost.isDiskNearlyFull')

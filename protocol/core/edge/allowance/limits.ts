@@ -32,6 +32,11 @@ export const DAILY_ALLOWANCES = {
   user: { rows: 20_000, bytes: 800 * MB },
   /** A user's automatic writes have this to themselves, so they never stop the user's own. */
   automatic: { rows: 10_000, bytes: 40 * MB },
+  /**
+   * Only an edge with agreements has this one, which pays for 375 decisions. A busy DAG uses it up,
+   * and then goes on without the edge.
+   */
+  consensus: { rows: 6_000, bytes: 80 * MB },
 } as const
 /**
  * Uploads stop at this share of the allowance, so that photos never block messages and edits. So do

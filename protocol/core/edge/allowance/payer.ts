@@ -8,9 +8,10 @@ export const PAYER_ACCOUNTS = 2 ** 48
 
 /**
  * A write for a `recovery` ends someone's access, and may use the reserve. An `automatic` one is
- * made by a client without its user asking, such as a receipt for someone else's mail.
+ * made by a client without its user asking, such as a receipt for someone else's mail. One for
+ * `consensus` stores a decision that the members of an agreement make by themselves.
  */
-const PURPOSES = ['ordinary', 'recovery', 'automatic'] as const
+const PURPOSES = ['ordinary', 'recovery', 'automatic', 'consensus'] as const
 
 /** The account that is charged for one write, and what that write may draw on. */
 export interface ChargedAccount {

@@ -84,6 +84,8 @@ const MESSAGE_KINDS = {
   answer: { proposalId: ID, isApproved: t.flag },
   /** A page of the decisions from `number` on that are still in force. */
   snapshot: { number: t.u32, isLast: t.flag, decisions: t.list(CERTIFICATE) },
+  /** The edge has not stored the recipient's batch or upload, because its allowance is used up. */
+  unpaid: {},
 }
 export const MESSAGE = t.union(MESSAGE_KINDS)
 

@@ -9,6 +9,7 @@
 
 import { backoffMs } from '../../../core/base/backoff.ts'
 import { KeyedRateLimiter } from '../../../core/base/token-bucket.ts'
+import { NEVER } from '../../../core/base/units.ts'
 import type { History } from '../history.ts'
 import type { Ledger } from '../ledger.ts'
 import { MEMBERS_MAX, PEER_SNAPSHOT_BYTES_MAX } from '../limits.ts'
@@ -17,8 +18,8 @@ import { EDGE, type Message, type SnapshotPage, type SyncRequest } from '../type
 import { PeersAhead } from './peers-ahead.ts'
 import type { Send } from './types.ts'
 
-/** How many `sync` requests of one peer we answer. */
-const SYNC_REPLY_RATE = { perSecond: 1, burst: 1 }
+/** How many `sync` requests of one peer we answer. The burst covers all recent decisions of a small group. */
+const SYNC_REPLY_RATE = { perSecond: 1, burst: 12 }
 
 /** The bounds of the wait before we start an upload again, which doubles each time. */
 const UPLOAD_RETRY_MIN_MS = 5_000
@@ -38,6 +39,8 @@ export class CatchUp {
   readonly #answerLimiter = new KeyedRateLimiter(MEMBERS_MAX + 1)
   /** The last page that we uploaded to the edge, and how often we have had to go back. */
   #lastUpload = NO_UPLOAD
+  /** When we next ask an edge that is behind how far it has got. */
+  #edgeCheckAtMs = NEVER
   /** Where the last page began that we requested from the edge. */
   #lastDownloadStart = 0
 
@@ -49,7 +52,7 @@ export class CatchUp {
   }
 
   get wakeAtMs(): number {
-    return this.#peersAhead.dueAtMs
+    return Math.min(this.#peersAhead.dueAtMs, this.#edgeCheckAtMs)
   }
 
   // ---- with the edge ----------------------------------------------------------------------------
@@ -73,27 +76,51 @@ export class CatchUp {
     }
   }
 
-  /** Uploads a page of the decisions that were made without the edge. */
-  uploadToEdge(request: SyncRequest, nowMs: number): void {
+  /**
+   * Uploads a page of the decisions that were made without the edge. If that is the task of other
+   * peers, we only keep checking whether they have done it.
+   */
+  uploadToEdge(request: SyncRequest, isOurTask: boolean, nowMs: number): void {
     // An edge that wants no later page has refused our last one, or has not got to it yet. It may
     // also have lost the earlier pages in hibernation, so after a while we start again.
-    const { start, atMs, retries } = this.#lastUpload
+    const { start, retries } = this.#lastUpload
     const isRetry = request.number <= start
-    const retryAtMs = atMs + backoffMs(retries, UPLOAD_RETRY_MIN_MS, UPLOAD_RETRY_MAX_MS)
-    if (isRetry && nowMs < retryAtMs) {
+    if (isRetry && nowMs < this.#retryAtMs) {
+      this.#edgeCheckAtMs = this.#retryAtMs
       return
     }
 
     this.#lastUpload = { start: request.number, atMs: nowMs, retries: retries + Number(isRetry) }
-    this.#sendPage(EDGE, request)
+    if (isOurTask) {
+      this.#sendPage(EDGE, request)
+    }
 
     // The edge answers with how far it has got, which triggers the next page if it lacks any.
     this.syncWithEdge()
   }
 
+  get #retryAtMs(): number {
+    const { atMs, retries } = this.#lastUpload
+    return atMs + backoffMs(retries, UPLOAD_RETRY_MIN_MS, UPLOAD_RETRY_MAX_MS)
+  }
+
+  /** Called when the edge has all of our decisions. */
+  finishUpload(): void {
+    this.#lastUpload = { ...this.#lastUpload, retries: 0 }
+    this.#edgeCheckAtMs = NEVER
+  }
+
+  checkEdgeIfDue(nowMs: number): void {
+    if (nowMs >= this.#edgeCheckAtMs) {
+      this.#edgeCheckAtMs = NEVER
+      this.syncWithEdge()
+    }
+  }
+
   /** Called when the socket to the edge opens or closes, because a page may have been lost. */
   forgetEdgePages(): void {
     this.#lastUpload = NO_UPLOAD
+    this.#edgeCheckAtMs = NEVER
     this.#lastDownloadStart = 0
   }
 
@@ -113,6 +140,7 @@ export class CatchUp {
 
     if (number > this.#ledger.nextNumber) {
       this.#notePeerAhead(peer, number)
+      this.#peersAhead.finishAnswer(peer, this.#ledger.nextNumber)
     } else if (kind === 'status') {
       // The peer reports on a vote that is already over.
       this.#announceOurNumber(peer)
@@ -125,7 +153,7 @@ export class CatchUp {
    * Called after each input. If it is time, requests decisions from the next peer that is ahead.
    */
   askNextPeer(nowMs: number): void {
-    const peer = this.#peersAhead.takeIfDue(nowMs)
+    const peer = this.#peersAhead.takeIfDue(this.#ledger.nextNumber, nowMs)
     if (peer !== undefined) {
       this.requestFrom(peer)
     }
@@ -142,13 +170,8 @@ export class CatchUp {
       return { kind: 'ignored' }
     }
 
-    // The edge follows its page with a `head`, which makes us ask again. A peer does not.
-    const outcome = this.snapshots.receive(from, page)
-    if (outcome.kind === 'incomplete' && from !== EDGE) {
-      this.#peersAhead.add(from, this.snapshots.nextRequest(from).number + 1)
-    }
-
-    return outcome
+    // The sender follows its page with a `head`, which makes us ask again.
+    return this.snapshots.receive(from, page)
   }
 
   /** Called after each decision, with which we may have caught up with some peers. */
@@ -179,6 +202,9 @@ export class CatchUp {
     const requester = this.#ledger.epoch.isMember(peer) ? peer : 'non-members'
     if (this.#answerLimiter.take(requester, SYNC_REPLY_RATE, 1, nowMs).ok) {
       this.#sendPage(peer, request)
+
+      // The peer asks again if the page has not taken it this far.
+      this.#announceOurNumber(peer)
     }
   }
 

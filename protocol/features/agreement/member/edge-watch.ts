@@ -19,6 +19,7 @@ import type { MemberContext, Send } from './types.ts'
 const GOSSIP_PEERS = 3
 
 export class EdgeWatch {
+  hasGossiped = false
   readonly #context: MemberContext
   readonly #send: Send
   /** The offers for the decision in progress, and for the one before. */
@@ -45,6 +46,7 @@ export class EdgeWatch {
   /** Marks the planned gossip as done, and returns the peers to send it to. */
   beginGossip(): readonly string[] {
     this.#gossipAtMs = NEVER
+    this.hasGossiped = true
     return this.#pickPeers()
   }
 
@@ -110,10 +112,10 @@ export class EdgeWatch {
     }
   }
 
-  /** Draws `GOSSIP_PEERS` other voting members at random, or all of them if there are fewer. */
+  /** Draws `GOSSIP_PEERS` other validators that are present, or all of them if there are fewer. */
   #pickPeers(): readonly string[] {
-    const { self, ledger, random } = this.#context
-    const others = ledger.epoch.validators.filter((peer) => peer !== self)
+    const { self, ledger, absent, random } = this.#context
+    const others = ledger.epoch.validators.filter((peer) => peer !== self && !absent.includes(peer))
     const picked: string[] = []
 
     for (let draw = 0; draw < GOSSIP_PEERS; draw++) {

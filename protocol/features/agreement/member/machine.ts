@@ -8,7 +8,8 @@
 // (two-phase.ts). A *certificate* holds the signatures of one of those steps, and the last one
 // makes the decision final.
 //
-// The edge leads the first round. If that stalls, the validators continue over direct links.
+// The edge leads the first round. If that stalls, the validators continue over direct links. They
+// do so at once if the edge is disconnected, or is behind them.
 // catch-up.ts fetches missed decisions, and edge-watch.ts checks that the edge is honest.
 
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
@@ -41,6 +42,9 @@ import type { MemberContext, MemberEffect, MemberInput, Send, VotingRecord } fro
  */
 const EDGE_GRACE_MS = 1_000
 
+/** An edge is `behind` if it lacks some of our decisions, or is too full to store the next. */
+type EdgeState = 'disconnected' | 'behind' | 'current'
+
 /** What a tab starts with when it becomes responsible for voting. */
 interface VotingTab {
   /** How this device had voted before the tab took over. */
@@ -55,6 +59,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   readonly random: Random
   /** The ids of the open proposals that our application has approved. */
   readonly approved = new Set<string>()
+  absent: readonly string[] = []
   readonly history: History
   /** The decisions that changed the members, in order. Every proof needs those before it. */
   readonly memberChanges: Certificate[] = []
@@ -66,7 +71,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   readonly #answers: Answers
   readonly #edgeWatch: EdgeWatch
   readonly #catchUp: CatchUp
-  #isEdgeConnected = false
+  #edge: EdgeState = 'disconnected'
   /**
    * Where our proposals and status go. Each decision starts with the edge alone. Once we or other
    * validators have given up waiting for it, they also go directly to the validators.
@@ -152,15 +157,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
         return this.#catchUp.syncWithEdge()
 
       case 'edgeChanged':
-        this.#isEdgeConnected = input.isConnected
+        this.#setEdge(input.isConnected ? 'current' : 'disconnected', nowMs)
         this.#catchUp.forgetEdgePages()
+        return this.#catchUp.syncWithEdge()
 
-        if (input.isConnected) {
-          this.#catchUp.syncWithEdge()
-        }
-        return
+      case 'presenceChanged':
+        return this.#updatePresence(input.absent, nowMs)
 
       case 'wake':
+        this.#catchUp.checkEdgeIfDue(nowMs)
+
         if (nowMs >= this.#edgeWatch.wakeAtMs) {
           this.#gossip()
         }
@@ -179,7 +185,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       return this.emit({ kind: 'proposalLost', proposal, objection })
     }
 
-    this.#send(EDGE, { kind: 'proposal', proposal })
+    // An edge that is behind gets our proposals once it has caught up.
+    if (this.#edge === 'current') {
+      this.#send(EDGE, { kind: 'proposal', proposal })
+    }
+
     if (this.#route === 'direct') {
       this.#shareProposal(proposal)
     }
@@ -303,12 +313,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       return this.#receiveSnapshot(from, message, nowMs)
     }
 
+    if (message.kind === 'unpaid') {
+      return from === EDGE ? this.#receiveUnpaid(nowMs) : undefined
+    }
+
     if (message.kind === 'sync' && from === EDGE) {
-      return this.#catchUp.uploadToEdge(message, nowMs)
+      return this.#catchUp.uploadToEdge(message, this.#isUploader, nowMs)
     }
 
     if (message.kind === 'head' && from === EDGE) {
-      return this.#compareWithEdge(message.number, nowMs)
+      return this.#compareWithEdge(message, nowMs)
     }
 
     if (message.number !== this.ledger.nextNumber) {
@@ -355,9 +369,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
     const before = voting.progress
     voting.receive(from, message, nowMs)
-    const after = voting.progress
+    if (voting.requestedRound === EDGE_ROUND && this.#edge !== 'current') {
+      voting.requestNextLeader()
+    }
 
-    // Enough validators want a new leader that we have joined them, so we tell the others.
+    // If we now want a new leader, because the edge cannot lead or enough validators want one too,
+    // we tell the others.
+    const after = voting.progress
     if (after.requestedRound > before.requestedRound) {
       this.#route = 'direct'
       this.#announceProgress(VALIDATORS)
@@ -380,7 +398,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
     // If a status has only just completed a quorum of approvals, the edge gets a moment to make its
     // offer.
-    const isLateQuorum = cause.kind === 'status' && before.round === EDGE_ROUND
+    const isLateQuorum = cause.kind === 'status' && after.requestedRound === EDGE_ROUND
     if (isLateQuorum) {
       this.#armTimeout(nowMs, EDGE_GRACE_MS)
     } else {
@@ -411,7 +429,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     // we are so close behind that the edge can supply them all.
     const { number } = outcome.decisions.at(-1) as Certificate
     const isCloseBehind = number - this.ledger.lastNumber <= this.history.limits.recentDecisions
-    if (from !== EDGE && isCloseBehind && this.#isEdgeConnected) {
+    if (from !== EDGE && isCloseBehind && this.#edge === 'current') {
       return this.#catchUp.syncWithEdge()
     }
 
@@ -439,6 +457,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   #applyDecisions(from: string, decisions: readonly Certificate[], nowMs: number): void {
     const { ledger } = this
     const numberBefore = ledger.lastNumber
+    if (from === EDGE && this.#edge === 'behind') {
+      this.#edge = 'current'
+    }
+
     this.#edgeWatch.finishDecision(decisions[0] as Certificate)
 
     const pruned = decisions.flatMap((certificate) => this.history.append(certificate))
@@ -460,9 +482,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
     // If a peer sent the decision, the edge may not have it yet. Otherwise the edge has just reset
     // its count of approvals, and needs ours again.
-    if (from !== EDGE) {
+    if (from !== EDGE && this.#edge === 'current') {
       this.#catchUp.syncWithEdge()
-    } else if (this.approved.size > 0) {
+    } else if (from === EDGE && this.approved.size > 0) {
       this.#sendStatus(EDGE)
     }
 
@@ -559,10 +581,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       return
     }
 
-    // Waiting for a disconnected edge is pointless, so we time out at once, which asks for a new
-    // leader. After that we wait normally, or we would do nothing but time out.
-    const dependsOnLostEdge = this.#route === 'edge' && !this.#isEdgeConnected
-    this.#timer.fireBy(dependsOnLostEdge ? nowMs : nowMs + withinMs)
+    // Waiting for an edge that cannot lead is pointless, so we time out at once, which turns to the
+    // validators. After that we wait normally, or we would do nothing but time out.
+    const waitsInVain = this.#route === 'edge' && this.#edge !== 'current'
+    this.#timer.fireBy(waitsInVain ? nowMs : nowMs + withinMs)
   }
 
   /** Returns true if we expect a decision, so that its absence should cause a timeout. */
@@ -605,15 +627,65 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
   // ---- the edge ---------------------------------------------------------------------------------
 
+  /** An upload costs its sender, so the others leave it to the validators while one is there. */
+  get #isUploader(): boolean {
+    const { epoch } = this.ledger
+    return epoch.isValidator(this.self) || epoch.validators.every((id) => this.absent.includes(id))
+  }
+
+  #updatePresence(absent: readonly string[], nowMs: number): void {
+    const wasUploader = this.#isUploader
+    const arrivals = this.absent.filter((id) => !absent.includes(id))
+    this.absent = absent
+
+    // A validator may bring decisions that the edge has not stored.
+    if (arrivals.some((id) => this.ledger.epoch.isValidator(id))) {
+      this.#edgeWatch.planGossip(nowMs)
+    }
+
+    if (this.#isUploader && !wasUploader && this.#edge === 'behind') {
+      this.#catchUp.forgetEdgePages()
+      this.#catchUp.syncWithEdge()
+    }
+  }
+
+  #setEdge(state: EdgeState, nowMs: number): void {
+    this.#edge = state
+    if (state !== 'current' && this.#expectsDecision()) {
+      this.#armTimeout(nowMs)
+    }
+  }
+
+  /** The edge has not passed our proposal on, so we send it to the validators ourselves. */
+  #receiveUnpaid(nowMs: number): void {
+    if (this.#route === 'edge' && this.#ownProposals().length > 0) {
+      this.#armTimeout(nowMs, 0)
+    }
+  }
+
   /** Handles a `head` message, in which the edge says which decision it is working on. */
-  #compareWithEdge(number: number, nowMs: number): void {
+  #compareWithEdge({ number, isFull }: { number: number; isFull: boolean }, nowMs: number): void {
+    const isBehind = number < this.ledger.nextNumber
+    this.#setEdge(isBehind || isFull ? 'behind' : 'current', nowMs)
     if (number > this.ledger.nextNumber) {
+      this.#catchUp.finishUpload()
       return this.#catchUp.downloadFromEdge(number)
     }
 
-    if (number < this.ledger.nextNumber) {
-      return this.#catchUp.uploadToEdge({ kind: 'sync', number, continuesSnapshot: false }, nowMs)
+    // The edge has nothing more for us, but it may have stopped storing hours ago. A peer that has
+    // just opened asks the validators at once, and again in case they were not yet listening.
+    if (!this.#edgeWatch.hasGossiped) {
+      this.#gossip()
     }
+
+    this.#edgeWatch.planGossip(nowMs)
+
+    if (isBehind) {
+      const request = { kind: 'sync', number, continuesSnapshot: false } as const
+      return this.#catchUp.uploadToEdge(request, this.#isUploader, nowMs)
+    }
+
+    this.#catchUp.finishUpload()
 
     // The edge is on the same decision as we are. It may have restarted or missed messages, so we
     // send our proposals, approvals and votes again.
@@ -626,7 +698,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
 
     this.#voting?.resendVotes()
-    this.#edgeWatch.planGossip(nowMs)
   }
 
   /**
@@ -644,7 +715,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   }
 
   #send(to: string, message: Message): void {
-    if (to !== EDGE || this.#isEdgeConnected) {
+    if (to !== EDGE || this.#edge !== 'disconnected') {
       this.emit({ kind: 'send', to, message })
     }
   }

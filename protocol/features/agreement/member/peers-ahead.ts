@@ -10,6 +10,8 @@ export class PeersAhead {
   /** The number of the decision that each peer claims to be working on, in the order of asking. */
   readonly #claims = new Map<string, number>()
   #nextRequestAtMs = 0
+  /** The peer that we asked last, and the decision that we were working on then. */
+  #lastRequest: { readonly peer: string; readonly ownNumber: number } | undefined
 
   /** When the next peer may be asked. */
   get dueAtMs(): number {
@@ -20,14 +22,23 @@ export class PeersAhead {
     this.#claims.set(peer, decisionNumber)
   }
 
+  /** Ends the wait for the peer's answer, if that has got us further. */
+  finishAnswer(peer: string, ownNumber: number): void {
+    if (this.#lastRequest?.peer === peer && this.#lastRequest.ownNumber < ownNumber) {
+      this.#lastRequest = undefined
+      this.#nextRequestAtMs = 0
+    }
+  }
+
   /** Removes and returns the next peer to ask, unless the previous one still has time to answer. */
-  takeIfDue(nowMs: number): string | undefined {
+  takeIfDue(ownNumber: number, nowMs: number): string | undefined {
     const [peer] = this.#claims.keys()
     if (peer === undefined || nowMs < this.#nextRequestAtMs) {
       return undefined
     }
 
     this.#claims.delete(peer)
+    this.#lastRequest = { peer, ownNumber }
     this.#nextRequestAtMs = nowMs + PEER_TIMEOUT_MS
     return peer
   }

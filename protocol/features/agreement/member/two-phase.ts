@@ -33,7 +33,11 @@ import {
 import { Approvals, Tally } from '../vote-counts.ts'
 import type { MemberContext, VotingRecord } from './types.ts'
 
-/** How long a new leader waits for slow validators to send their locks before it makes an offer. */
+/**
+ * How long a new leader waits for slow validators to send their locks before it makes an offer. The
+ * first one after the edge does not wait. It has the locks of a quorum, and if another lock makes
+ * its round fail, the next leader waits.
+ */
 const LOCK_WAIT_MS = 500
 
 /** How far the vote has come. */
@@ -155,11 +159,17 @@ export class TwoPhase {
     this.#sign('prepare', this.#offer.proposal)
   }
 
-  /** Does nothing unless there is something to decide. */
+  /** Skips the rounds of absent leaders. Does nothing unless there is something to decide. */
   requestNextLeader(): void {
-    if (this.hasSomethingToDecide) {
-      this.#raiseRequestedRound(this.#round + 1)
+    if (!this.hasSomethingToDecide) {
+      return
     }
+
+    const { ledger, absent } = this.#context
+    const rounds = ledger.epoch.validators.map((_, index) => this.#round + 1 + index)
+    const next = rounds.find((round) => !absent.includes(this.#leadingValidator(round)))
+
+    this.#raiseRequestedRound(next ?? this.#round + 1)
   }
 
   /** Resends our votes, in case the edge has restarted and lost them. */
@@ -263,13 +273,14 @@ export class TwoPhase {
       return
     }
 
+    const lockWaitMs = this.#round === EDGE_ROUND ? 0 : LOCK_WAIT_MS
     this.#round = round
     this.#requestedRound = Math.max(this.#requestedRound, round)
     this.#preparedId = undefined
 
     const isLeader = this.#leaderAddress(round) === this.#context.self
     this.#role = isLeader
-      ? { kind: 'awaitingLocks', untilMs: nowMs + LOCK_WAIT_MS }
+      ? { kind: 'awaitingLocks', untilMs: nowMs + lockWaitMs }
       : { kind: 'following' }
   }
 

@@ -46,6 +46,8 @@ export type MemberInput =
   | { readonly kind: 'startVoting'; readonly record: VotingRecord; readonly device: string }
   /** The socket to the edge has opened or closed. */
   | { readonly kind: 'edgeChanged'; readonly isConnected: boolean }
+  /** These validators cannot be reached. Until this input, we assume that all can. */
+  | { readonly kind: 'presenceChanged'; readonly absent: readonly string[] }
   /** The time in the machine's `wakeAtMs` has come. */
   | { readonly kind: 'wake' }
 
@@ -101,6 +103,8 @@ export interface MemberContext {
   readonly history: History
   /** The open proposals that the application approved. */
   readonly approved: ReadonlySet<string>
+  /** The validators that cannot be reached. */
+  readonly absent: readonly string[]
   readonly random: Random
   emit(effect: MemberEffect): void
 }

@@ -234,6 +234,7 @@ export class Series {
     }
 
     request.onAnswered(from)
+    this.#context.emit({ kind: 'joined', coordinator: from, group })
 
     const round = new Round(this.#context, {
       group,

@@ -98,6 +98,8 @@ export type AveragingEffect =
       readonly vector: Vector
       readonly report: RoundReport
     }
+  /** We have joined a round. An earlier one of the same call has therefore failed. */
+  | { readonly kind: 'joined'; readonly coordinator: string; readonly group: Frame<'group'> }
   | { readonly kind: 'reject'; readonly tag: string; readonly failure: AveragingFailure }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 

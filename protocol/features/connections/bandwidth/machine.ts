@@ -10,8 +10,9 @@
 //                 call, a bulk stream also waits for the pacer (pacer.ts). The pacer finds a rate
 //                 that causes no delay, by timing probes.
 //
-// Only a sender can control its rate, so the machine also tells each peer its part of our download
-// limit. That rate holds until it is replaced, so that it also covers a burst after a long silence.
+// The machine also divides our download limit among the peers, and holds each to its part
+// (download-windows.ts). It tells them that rate, so that those who have this feature send evenly
+// instead of in bursts. It holds until it is replaced, so it also covers a burst after a silence.
 // The same `limit` message says whether we have live traffic, to which the peer's bulk streams
 // should give way.
 
@@ -20,6 +21,7 @@ import type { Share } from '../../../core/base/traffic.ts'
 import { NEVER } from '../../../core/base/units.ts'
 import { LIVE_MS, PEER_FORWARD_FRACTION, SLOW_KBPS } from '../limits.ts'
 import { Bucket } from './bucket.ts'
+import { type DownloadWindow, DownloadWindows } from './download-windows.ts'
 import { PeerState, UNLIMITED } from './peer-state.ts'
 import { SendQueue } from './send-queue.ts'
 import type {
@@ -72,6 +74,7 @@ interface Sender {
   received: { readonly sinceMs: number; bytes: number }
   /** The rate that we last asked this peer to observe. */
   sentLimit: { readonly kbps: number; readonly atMs: number } | undefined
+  readonly windows: DownloadWindows
 }
 
 /**
@@ -331,6 +334,25 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   // ---- our download limit -----------------------------------------------------------------------
 
+  /**
+   * Counts the bytes that have arrived in one sequence of a link, and returns what the peer may
+   * send in it now. Returns undefined if there is no limit.
+   */
+  updateWindow(
+    peer: string,
+    sequence: string,
+    bytes: number,
+    nowMs: number,
+  ): DownloadWindow | undefined {
+    this.#nowMs = nowMs
+
+    const { burstMs } = this.#config.settings
+    const kbps = this.isDownloadLimited ? this.#kbpsFor(peer) : UNLIMITED
+    return kbps < UNLIMITED
+      ? this.#getOrAddSender(peer).windows.update(sequence, bytes, { kbps, burstMs }, nowMs)
+      : undefined
+  }
+
   #recordStreamData(peer: string): void {
     this.#getOrAddSender(peer).busyAtMs = this.#nowMs
     this.#sendLimitIfDue(peer)
@@ -381,8 +403,12 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   /** Divides our download limit equally between this peer and the other busy senders. */
   #kbpsFor(peer: string): number {
     const { downloadKbps: totalKbps, peerDownloadKbps: perPeerKbps } = this.#config.settings
+
+    // At a low rate, a busy sender can wait for its window for much longer than we measure.
+    const isBusy = ({ busyAtMs, windows }: Sender) =>
+      this.#nowMs < busyAtMs + ACTIVITY_WINDOW_MS || windows.isInUse(this.#nowMs)
     const otherSenders = [...this.#senders].filter(
-      ([other, { busyAtMs }]) => other !== peer && this.#nowMs < busyAtMs + ACTIVITY_WINDOW_MS,
+      ([other, sender]) => other !== peer && isBusy(sender),
     )
 
     return Math.min(perPeerKbps, totalKbps / (otherSenders.length + 1))
@@ -393,6 +419,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       busyAtMs: Number.NEGATIVE_INFINITY,
       received: { sinceMs: Number.NEGATIVE_INFINITY, bytes: 0 },
       sentLimit: undefined,
+      windows: new DownloadWindows(),
     }
     this.#senders.set(peer, sender)
 

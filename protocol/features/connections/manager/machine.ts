@@ -219,6 +219,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       } else if (newState !== undefined) {
         this.#notify(link, newState)
       }
+
+      if (newState === 'up') {
+        this.#backoff.recordLink(link.peer)
+      }
     }
   }
 

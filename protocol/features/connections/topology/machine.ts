@@ -50,15 +50,21 @@ import type {
  */
 const REFUSALS_MAX = 3
 
+/**
+ * Only a forgery proves bad faith. A neighbour that does not deliver may just be overloaded, or we
+ * may be. It is banned only while we look for a replacement, or a mesh would stay broken after a
+ * peak of load.
+ */
+const BAN_MS = { leftQuickly: RETRY_MS, silent: 2 * RETRY_MS, forged: AVOID_MS }
+
 type MessageInput = Extract<TopologyInput, { kind: 'message' }>
 type Graft = Extract<TopologyMessage, { kind: 'graft' }>
 /** What happens to a peer that loses its slot. */
 type Penalty =
   /** We wait before we try it again. It may ask us at any time, unless it failed to connect. */
   | 'retryLater'
-  /** For a short or a long time, we neither try it nor accept its requests. */
-  | 'shortBan'
-  | 'longBan'
+  /** For a time, we neither try it nor accept its requests. */
+  | keyof typeof BAN_MS
 
 const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
@@ -199,7 +205,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     // merely failed to connect or answer, and may be tried again soon.
     for (const occupant of [...this.#slots.occupants.values()]) {
       if (this.#nowMs >= occupant.deadlineMs) {
-        this.#prune(occupant, occupant.state === 'linked' ? 'longBan' : 'retryLater')
+        this.#prune(occupant, occupant.state === 'linked' ? findBan(occupant) : 'retryLater')
       }
     }
 
@@ -235,7 +241,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     occupant.recordConduct(conduct, this.#nowMs)
 
     if (occupant.hasForgedTooOften) {
-      this.#prune(occupant, 'longBan')
+      this.#prune(occupant, 'forged')
       this.#maintainLinks()
     }
   }
@@ -286,10 +292,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const hasLeftQuickly =
       occupant.state === 'linked' && occupant.timeInStateMs(this.#nowMs) < RETRY_MS
 
-    if (occupant.hasMisbehaved) {
-      this.#freeSlot(occupant, 'longBan')
+    if (occupant.hasForged || occupant.isFailing) {
+      this.#freeSlot(occupant, findBan(occupant))
     } else {
-      this.#freeSlot(occupant, hasLeftQuickly ? 'shortBan' : 'retryLater')
+      this.#freeSlot(occupant, hasLeftQuickly ? 'leftQuickly' : 'retryLater')
     }
   }
 
@@ -352,6 +358,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   /** Makes the peer a neighbour, and drops the one that it replaces (invariant 3). */
   #markLinked(occupant: Occupant): void {
     occupant.enterState('linked', this.#nowMs)
+    this.#backoff.recordLink(occupant.member.peer)
     this.#effects.push({ kind: 'neighbour', peer: occupant.member.peer, isNeighbour: true })
 
     const replaced =
@@ -612,7 +619,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       // A peer that agrees but never connects could otherwise keep a slot by asking over and over.
       this.#backoff.recordFailure(peer, this.#nowMs, { isAvoided: state === 'connecting' })
     } else {
-      this.#backoff.avoid(peer, this.#nowMs, penalty === 'shortBan' ? RETRY_MS : AVOID_MS)
+      this.#backoff.avoid(peer, this.#nowMs, BAN_MS[penalty])
     }
 
     if (state === 'linked') {
@@ -630,6 +637,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#effects.push({ kind: 'send', peer, message })
   }
 }
+
+const findBan = ({ hasForged }: Occupant) => (hasForged ? 'forged' : 'silent')
 
 /** We rotate only old random links that we asked for ourselves. */
 function mayRotate(neighbour: Occupant, nowMs: number): boolean {

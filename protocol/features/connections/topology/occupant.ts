@@ -91,8 +91,12 @@ export class Occupant {
     return this.#stateSinceMs + (this.#state === 'grafting' ? GRAFT_WAIT_MS : CONNECTING_MS_MAX)
   }
 
-  get hasMisbehaved(): boolean {
-    return this.#forged > 0 || this.#deliveryRatio < DELIVERY_RATIO_MIN
+  get hasForged(): boolean {
+    return this.#forged > 0
+  }
+
+  get isFailing(): boolean {
+    return this.#failingSinceMs !== undefined
   }
 
   get hasForgedTooOften(): boolean {
@@ -137,7 +141,8 @@ export class Occupant {
     }
 
     // A single miss proves nothing, because honest peers lose messages too.
-    const isFailing = this.#advertised > 1 && this.#deliveryRatio < DELIVERY_RATIO_MIN
+    const missed = this.#advertised - this.#delivered
+    const isFailing = missed > 1 && this.#deliveryRatio < DELIVERY_RATIO_MIN
     this.#failingSinceMs = isFailing ? (this.#failingSinceMs ?? nowMs) : undefined
   }
 

@@ -1,22 +1,18 @@
 // The wire formats and hashes of a DAG. ../README.md describes the layouts.
 //
-// A DAG is a graph of signed changes (*vertices*). Its members vote in an *agreement* (see
-// protocol/features/agreement) to make a *batch* of vertices final, and the state after each
-// batch is a *checkpoint*.
-//
 // A vertex is signed and encoded like a proposal of the agreement. It names the DAG's own id in
 // place of the agreement's id, so it cannot be replayed as a proposal, or in another DAG.
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8 } from '../../../core/base/formats/bytes.ts'
 import * as t from '../../../core/base/formats/codec.ts'
-import { toBase64url } from '../../../core/base/formats/encoding.ts'
+import { fromBase64url, toBase64url } from '../../../core/base/formats/encoding.ts'
 import { type Hash, SIZES, type SigningKey } from '../../../core/crypto/suite.ts'
 import { type Crypto, isSignedFor, signProposal } from '../../agreement/crypto/signatures.ts'
 import { decodeProposal, ignoreMalformed } from '../../agreement/crypto/wire.ts'
 import type { SignedProposal } from '../../agreement/types.ts'
 import { copyValue } from '../../agreement/values.ts'
-import { BATCH_BYTES_MAX, PARENTS_MAX, TIPS_MAX } from '../limits.ts'
+import { APPENDS_MAX, BATCH_BYTES_MAX, PARENTS_MAX, TIPS_MAX } from '../limits.ts'
 
 const TEXT = t.sized(t.text, t.u8)
 /** The number of the newest checkpoint that the author knew, a dot, and the vertex's hash. */
@@ -26,27 +22,54 @@ const BYTES = t.sized(t.rest, t.u32)
 /** A batch cannot have more vertices than this, because each holds at least its author's key. */
 const VERTICES_MAX = BATCH_BYTES_MAX / SIZES.signaturePublicKey
 
-export const APPEND_NONCE_BYTES = 10
-/**
- * Names one of an author's appends, and is the same in every attempt. The time must stay below the
- * largest that the field can hold, so that a checkpoint can name a later one.
- */
-export const APPEND_ID = t.checked(
-  t.record({ timeMs: t.u48, nonce: t.base64url(APPEND_NONCE_BYTES) }),
-  ({ timeMs }) => timeMs < 2 ** 48 - 1,
-)
-export type AppendId = t.Infer<typeof APPEND_ID>
+const APPEND_NONCE_BYTES = 10
+const APPEND_ID_BYTES = 6 + APPEND_NONCE_BYTES
+/** The time must stay below the largest that fits, so that a checkpoint can name a later one. */
+const APPEND_ID_FIELDS = t.record({
+  timeMs: t.checked(t.u48, (timeMs) => timeMs < 2 ** 48 - 1),
+  nonce: t.bytes(APPEND_NONCE_BYTES),
+})
 
-/** What an author signs. `parents` are earlier vertices that it knew of, and `value` is CBOR. */
+/** Names one of an author's appends, and is the same in every attempt. */
+export interface AppendId {
+  /** What the application sees. */
+  readonly text: string
+  readonly timeMs: number
+}
+
+export const APPEND_ID = t.mapped(
+  t.bytes(APPEND_ID_BYTES),
+  (bytes): AppendId => ({
+    text: toBase64url(bytes),
+    timeMs: t.decode(APPEND_ID_FIELDS, bytes).timeMs,
+  }),
+  ({ text }) => fromBase64url(text) as Uint8Array,
+)
+
+/** `fill` writes the id's random part. */
+export function createAppendId(
+  timeMs: number,
+  fill: (nonce: Uint8Array<ArrayBuffer>) => unknown,
+): AppendId {
+  const nonce = new Uint8Array(APPEND_NONCE_BYTES)
+  fill(nonce)
+
+  return { text: toBase64url(t.encode(APPEND_ID_FIELDS, { timeMs, nonce })), timeMs }
+}
+
+/** `value` is CBOR. */
+const APPEND = t.record({ appendId: APPEND_ID, value: t.sized(t.rest, t.u16) })
+export const APPEND_HEADER_BYTES = APPEND_ID_BYTES + 2
+
+/** What an author signs. `parents` are earlier vertices that it knew of. */
 export const CONTENT = t.record({
-  appendId: APPEND_ID,
   parents: t.list(VERTEX_ID, { count: t.u8, max: PARENTS_MAX }),
-  value: t.rest,
+  appends: t.checked(t.list(APPEND, { max: APPENDS_MAX }), ({ length }) => length > 0),
 })
 
 /**
- * A signed change. `seen` is the number of the newest checkpoint that its author knew, and `bytes`
- * is the whole vertex as it is sent.
+ * Appends with their signature. `seen` is the number of the newest checkpoint that their author
+ * knew, and `bytes` is the whole vertex as it is sent.
  */
 export interface Vertex
   extends t.Infer<typeof CONTENT>,
@@ -55,15 +78,28 @@ export interface Vertex
   readonly author: string
 }
 
-const OUTCOME = t.record({ appendId: APPEND_ID, checkpoint: t.u32, isAccepted: t.flag })
-export type Outcome = t.Infer<typeof OUTCOME>
+/** One change, and its place in the vertex that carries it. */
+export interface Append extends t.Infer<typeof APPEND> {
+  readonly vertex: Vertex
+  readonly position: number
+}
+
+export const appendsOf = (vertex: Vertex): Append[] =>
+  vertex.appends.map(({ appendId, value }, position) => ({ appendId, value, vertex, position }))
+
+export const OUTCOMES = t.list(t.record({ appendId: APPEND_ID, isAccepted: t.flag }))
+export const OUTCOME_BYTES = APPEND_ID_BYTES + 1
+
+/** The encoded `OUTCOMES` of an author's appends that have become final with one checkpoint. */
+const OUTCOME_GROUP = t.record({ checkpoint: t.u32, outcomes: BYTES })
+export type OutcomeGroup = t.Infer<typeof OUTCOME_GROUP>
 
 const AUTHOR_OUTCOMES = t.record({
   author: TEXT,
   /** An append with an earlier id may have become final without being listed. */
   forgottenBeforeMs: t.u48,
   /** Oldest first. */
-  outcomes: t.list(OUTCOME, { count: t.u32 }),
+  groups: t.list(OUTCOME_GROUP, { count: t.u32 }),
 })
 export type AuthorOutcomes = t.Infer<typeof AUTHOR_OUTCOMES>
 
@@ -80,11 +116,10 @@ export const CHECKPOINT = t.record({
 })
 export type Checkpoint = t.Infer<typeof CHECKPOINT>
 
-/**
- * A batch's vertices in their final order, without those that repeat an append. One that has lost a
- * conflict is not accepted.
- */
-export const ORDER = t.list(t.record({ id: VERTEX_ID, isAccepted: t.flag }))
+/** An append is `declined` if it has lost a conflict, and `ignored` if it is invalid or a repeat. */
+const RESULT = t.oneOf('accepted', 'declined', 'ignored')
+/** A batch's vertices in their final order, each with the results of its appends. */
+export const ORDER = t.list(t.record({ id: VERTEX_ID, results: t.list(RESULT, { count: t.u16 }) }))
 /** The vertices of a batch that have no child in it. All others are their ancestors. */
 const TIPS = t.list(VERTEX_ID, { max: TIPS_MAX })
 /** What the agreement votes on: a batch's tips, and the hashes of its `ORDER` and `CHECKPOINT`. */
@@ -95,9 +130,15 @@ export const SUMMARY = t.record({
   tips: TIPS,
 })
 /**
- * Proves that a vertex is final. The decision has the hash of the order, which lists the vertex.
+ * Proves that the append at this position of a vertex is final. The decision has the hash of the
+ * order, which lists the vertex.
  */
-export const PROOF = t.record({ vertex: BYTES, encodedOrder: BYTES, decisionProof: t.rest })
+export const PROOF = t.record({
+  vertex: BYTES,
+  position: t.u16,
+  encodedOrder: BYTES,
+  decisionProof: t.rest,
+})
 
 /** The `digest` of a `sync` message that asks for no particular batch. */
 export const NO_BATCH = ''

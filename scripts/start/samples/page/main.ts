@@ -9,7 +9,7 @@ document.querySelectorAll('.editor').forEach(highlight)
 const isOnionSample = document.querySelector('#onion') !== null
 document.querySelector('#run')?.addEventListener('click', isOnionSample ? runOnionSample : runPeers)
 
-// Its peers need a minute to get ready, so this sample does not wait for a click.
+// Its peers need some time to get ready, so this sample does not wait for a click.
 if (isOnionSample) {
   void runOnionSample()
 }

@@ -3,7 +3,11 @@
 
 import type { PrivateRoutes } from '../../../../client/experimental/private/index.ts'
 import { LAYERS } from '../../../../protocol/experimental/private/directory.ts'
-import { POLL_TICKS, USERS_MIN } from '../../../../protocol/experimental/private/limits.ts'
+import {
+  DEFAULT_TICK_MS,
+  POLL_TICKS,
+  USERS_MIN,
+} from '../../../../protocol/experimental/private/limits.ts'
 import type { Delivery, OnionReport } from '../onion-peers.ts'
 import { create, find } from './dom.ts'
 import { showRoute } from './onion-route.ts'
@@ -31,6 +35,8 @@ interface Step {
   explain(seconds: (ticks: number) => number): string
   isDone(run: Run): boolean
 }
+
+const FIRST_ANSWER_TICKS = 23
 
 const STEPS: readonly Step[] = [
   {
@@ -168,7 +174,12 @@ function show(run: Run): 'waiting' | 'ended' {
   } else if (report.listed === 'users') {
     showHeadline('Sending your message to Bob …')
   } else {
-    showHeadline('Starting the network. The first answer takes about two minutes …')
+    const [tickSeconds, defaultSeconds] = [report.tickMs / 1_000, DEFAULT_TICK_MS / 1_000]
+    const seconds = 5 * Math.round((FIRST_ANSWER_TICKS * tickSeconds) / 5)
+    showHeadline(
+      `Starting the network. It ticks every ${tickSeconds} s here (the default is ${defaultSeconds}), ` +
+        `so the first answer takes about ${seconds} s …`,
+    )
   }
 
   return 'waiting'

@@ -184,12 +184,12 @@ describe('a peer with a misbehaving neighbour', () => {
     }
   }
 
-  it('replaces a neighbour that fails to deliver for 30 s, and refuses it for ten minutes', () => {
+  it('replaces a neighbour that fails to deliver for 30 s, and refuses it for another 30 s', () => {
     const { world, report, graft, degree } = pair()
     report('undelivered', 'undelivered')
     world.run(FAILING_MS_MAX - 1_000)
     expect(degree()).toBe(1)
-    world.run(AVOID_MS, graft)
+    world.run(30_000, graft)
     expect(degree()).toBe(0)
     world.run(1_000, graft)
     expect(degree()).toBe(1)
@@ -204,11 +204,22 @@ describe('a peer with a misbehaving neighbour', () => {
     expect([degree(), world.holds]).toEqual([1, 1])
   })
 
-  it('drops a neighbour after its third forged message', () => {
-    const { report, degree } = pair()
+  it('keeps a neighbour that misses one probe, after answering one each minute', () => {
+    const { world, report } = pair()
+    for (const conduct of ['delivered', 'delivered', 'delivered', 'undelivered'] as const) {
+      report(conduct)
+      world.run(MINUTE_MS)
+    }
+
+    expect([world.holds, [...world.held.values()][0]?.size]).toEqual([1, 1])
+  })
+
+  it('drops a neighbour after its third forged message, and refuses it for ten minutes', () => {
+    const { world, report, graft, degree } = pair()
     report('forged', 'forged')
     expect(degree()).toBe(1)
     report('forged')
+    world.run(AVOID_MS - 1_000, graft)
     expect(degree()).toBe(0)
   })
 })

@@ -37,6 +37,8 @@ export class OverlayWorld {
   grafts = 0
   visits = 0
   rosterChanges = 0
+  /** While this is true, every `graft` is lost, as if its answer came too late. */
+  isStarved = false
   /** By default, a round trip follows from the locations that the edge reports. */
   roundTripMs = (a: OverlayMember, b: OverlayMember) => 30 + distanceKm(a.cell, b.cell) / 67
   readonly settings: ConnectionSettings
@@ -149,6 +151,10 @@ export class OverlayWorld {
   }
 
   send(from: string, to: string, message: TopologyMessage): void {
+    if (this.isStarved && message.kind === 'graft') {
+      return
+    }
+
     if (this.machines.has(to)) {
       this.dispatch(to, { kind: 'message', peer: from, message, member: this.members.get(from) })
     } else if (this.members.has(to) && message.kind === 'graft') {

@@ -248,3 +248,33 @@ describe('topology maintenance', () => {
     ]).toEqual([100, 50, 0])
   })
 })
+
+it.each([2, 5, 10])(
+  'heals a mesh of 24 within two minutes, after %i minutes of overload',
+  (minutes) => {
+    const world = new OverlayWorld()
+    const peers = world.add(24, () => ({ isServer: true }))
+    world.announce()
+    world.run(3 * MINUTE_MS)
+
+    // Every probe is missed, and every attempt to find another neighbour fails.
+    world.isStarved = true
+    for (let minute = 0; minute < minutes; minute++) {
+      for (const peer of peers) {
+        for (const neighbour of world.machine(peer).neighbours) {
+          world.dispatch(peer, { kind: 'conduct', peer: neighbour, conduct: 'undelivered' })
+        }
+      }
+
+      world.run(MINUTE_MS)
+    }
+
+    const degrees = () => peers.map((peer) => world.machine(peer).neighbours.length)
+    expect(Math.max(...degrees())).toBe(0)
+
+    world.isStarved = false
+    world.run(2 * MINUTE_MS)
+
+    expect(Math.min(...degrees())).toBeGreaterThanOrEqual(14)
+  },
+)

@@ -140,6 +140,19 @@ it('traces a topic message and a task from one end to the other', async () => {
   expect(task.parent).toMatchObject({ name: 'send task', traceId: task.child.traceId })
 })
 
+it('traces a round of training as one trace of all its members', async () => {
+  const network = 'rounds'
+  const { ada, bob, room, other } = await pairIn(network)
+  await Promise.all([hasReported(ada.id, network), hasReported(bob.id, network)])
+  const computes = await Promise.all([room, other].map((each) => openCompute(each).ready))
+  await expect.poll(() => computes.map(({ peers }) => peers.length)).toEqual([1, 1])
+
+  await Promise.all(computes.map((compute) => compute.average(new Float32Array(100).fill(1))))
+
+  const { parent, child } = await traceOf('join round')
+  expect(parent).toMatchObject({ name: 'lead round', traceId: child.traceId })
+})
+
 it('shows the time to a decision, and who took part', async () => {
   const network = 'consensus'
   const { ada, bob, room, other } = await pairIn(network)

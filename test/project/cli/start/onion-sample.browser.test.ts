@@ -7,8 +7,8 @@ import { startChromium } from '../../../support/pages/browser.ts'
 import { startCopy } from './start-copy.ts'
 
 /**
- * The first answer takes about 23 ticks, so we shorten them. The peers need over a second of CPU
- * time in each, and would lose cells on a busy machine if it were much shorter.
+ * The sample's own tick is too short for a machine that runs other tests at the same time, where its
+ * peers would lose cells.
  */
 const DEV_VARS = 'ICE_SERVERS=[]\nPRIVATE_TICK_MS=3000\n'
 
