@@ -579,6 +579,12 @@ export class AppRoom implements ChannelOwner {
       })
     }
 
+    if (typeof to === 'string' && this.members.entryOf(to) !== undefined) {
+      return new WaypostError('peer-unreachable', '`to` is a connection id, and not a peer id', {
+        hint: 'To address one tab, pass its entry of `room.peers`.',
+      })
+    }
+
     const mayBeUserId = typeof to === 'string' && !isPeerId(to)
     return new WaypostError(
       'peer-unreachable',

@@ -1,7 +1,7 @@
 // Implements `waypost.room()`. The first call for a name creates an `AppRoom`. Each call returns
 // a handle of its own on that, the public `Room`. Closing the last one leaves the room.
 
-import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import { isReservedName, isRoomName, ROOM_NAME_RULE } from '../../protocol/core/base/names.ts'
 import { TIMEOUT_MAX_MS } from '../../protocol/rooms/client/limits.ts'
 import type { Fields, Handle, Room, RoomOptions } from '../core/api.ts'
 import { nowMs, wallClockMs } from '../core/base/clock.ts'
@@ -45,7 +45,7 @@ function checkArguments(name: string, options: RoomOptions<Fields>): void {
   }
 
   if (!isRoomName(name) || isReservedName(name)) {
-    throw new RangeError(`room: invalid room name: ${JSON.stringify(name)}`)
+    throw new RangeError(`room: invalid room name: ${JSON.stringify(name)}. ${ROOM_NAME_RULE}`)
   }
 
   const { presence = {}, password } = options

@@ -1,11 +1,16 @@
-// Lists the edge's routes by feature. A route opens to show its parameters, body and responses.
+// Lists the health routes, and then all of the edge's routes by feature. A route opens to show its
+// parameters, body and responses.
 
+import { useState } from 'hono/jsx/dom'
 import { withCodeSpans } from '../ui/panel.tsx'
 
 interface Route extends Operation {
   readonly method: string
   readonly path: string
 }
+
+const EDGE_URL = new URL('.', location.href).href
+const HEALTH_PATHS = ['/health', '/network/health']
 
 export function Reference({ api }: { api: Api }) {
   const routes = Object.entries(api.paths).flatMap(([path, operations]) =>
@@ -15,10 +20,13 @@ export function Reference({ api }: { api: Api }) {
 
   return (
     <>
+      <Health routes={routes.filter(({ path }) => HEALTH_PATHS.includes(path))} api={api} />
+
+      <h3>All routes</h3>
       <Prose text={api.info.description} />
       <p>
-        Paths are relative to <code>{new URL('.', location.href).href}</code>. Routes with one of
-        these labels take a bearer token.
+        Waypost’s client calls most of these for you. Paths are relative to <code>{EDGE_URL}</code>.
+        Routes with one of these labels take a bearer token.
       </p>
       <dl>
         {Object.entries(api.components.securitySchemes).map(([name, { description }]) => (
@@ -51,6 +59,37 @@ export function Reference({ api }: { api: Api }) {
       ))}
     </>
   )
+}
+
+/** The routes that a person is most likely to call, with a request to try. */
+function Health({ routes, api }: { routes: readonly Route[]; api: Api }) {
+  const [answer, setAnswer] = useState('')
+
+  const checkHealth = async () => {
+    setAnswer('Waiting for the edge…')
+    setAnswer(await fetch('health').then(describeResponse).catch(String))
+  }
+
+  return (
+    <section id="health">
+      <h3>Is the edge healthy?</h3>
+      <p>This request needs no token, so a monitoring service can make it too.</p>
+      <pre>curl {EDGE_URL}health</pre>
+      <p>
+        <button type="button" class="primary" onClick={checkHealth}>
+          Try it
+        </button>
+      </p>
+      <div role="status">{answer && <pre>{answer}</pre>}</div>
+      {routes.map((route) => (
+        <RouteDetails key={route.path} route={route} api={api} />
+      ))}
+    </section>
+  )
+}
+
+async function describeResponse(response: Response): Promise<string> {
+  return `HTTP ${response.status}\n${JSON.stringify(await response.json(), undefined, 2)}`
 }
 
 function RouteDetails({ route, api }: { route: Route; api: Api }) {

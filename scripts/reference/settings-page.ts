@@ -14,7 +14,7 @@ that is running with an invalid value answers every request with \`misconfigured
 Cloudflare limits each setting and secret to 5 KB. That is about 250 IPv4 ranges in \`ADDRESSES\`. For longer
 lists, use an [\`authorize\` hook](../guides/access.md) or Cloudflare's firewall.
 
-Most apps set only a few of them. Limits that are not listed here are fixed, and each guide names those of its feature.`
+Most apps set only a few of them. [Limits](../limits.md) says when to raise one, and lists those that are fixed.`
 
 const SECRETS_INTRO = `Secrets must not appear in that file. Set each one with \`npx wrangler secret put NAME\`. [Operations](../operations.md#secrets) explains how to
 generate and rotate them.`

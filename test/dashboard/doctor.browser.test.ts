@@ -107,9 +107,9 @@ describe('doctor', () => {
     for (const id of seen) {
       const { state, text } = await finding(page, id)
 
-      // The installed Chromium may lack some cryptographic algorithms. Every other finding must be
-      // `ok`.
-      if (state !== 'ok' && id !== 'crypto') {
+      // The installed Chromium may lack some cryptographic algorithms, and this edge has no TURN
+      // server. Every other finding must be `ok`.
+      if (state !== 'ok' && id !== 'crypto' && id !== 'turn') {
         trouble.push(`${id} ${text}`)
       }
     }
@@ -120,7 +120,10 @@ describe('doctor', () => {
       /Opened in [<\d,]+ ms, with a round trip of [<\d,]+ ms/,
     )
     expect((await finding(page, 'nat')).text).toContain('the same port for all servers')
-    expect((await finding(page, 'turn')).text).toContain('This edge has no TURN server')
+    expect(await finding(page, 'turn')).toMatchObject({
+      state: 'warn',
+      text: expect.stringContaining('no TURN server, so calls will fail behind strict NATs'),
+    })
     expect(await page.locator('#verdict').textContent()).toMatch(/^This browser connects/)
   })
 

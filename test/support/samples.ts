@@ -28,6 +28,7 @@ export const SAMPLES = {
   partykit: readBlock('docs/coming-from/partykit.md', 'Replace broadcasts with a channel'),
   request: readBlock('docs/guides/messages.md', 'Ask for an answer'),
   files: readBlock('docs/guides/files.md', 'Send a file'),
+  download: readBlock('docs/guides/files.md', 'Click to download'),
   game: readBlock('docs/guides/games.md', 'Let one peer decide'),
   backup: readBlock('docs/guides/identities.md', 'Back up and restore an identity'),
   mail: readBlock('docs/guides/mail.md', 'Send a message'),

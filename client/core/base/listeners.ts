@@ -30,6 +30,12 @@ export class Listeners<Events extends object> {
     options?: ListenerOptions,
   ): () => void {
     const listeners = this.#listeners.get(event)
+    if (listeners === undefined && event === 'message') {
+      throw new TypeError(
+        `${this.#owner}.on: messages arrive on a channel, so listen to channel(name)`,
+      )
+    }
+
     if (listeners === undefined) {
       const knownEvents = [...this.#listeners.keys()].map(String)
       refuseUnknown(`${this.#owner}.on: unknown event`, String(event), knownEvents)

@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 
 /** A room's presence is sent in full with each change, and must fit into the room's roster. */
-const ROOM_PRESENCE_BYTES_MAX = 960
+export const ROOM_PRESENCE_BYTES_MAX = 960
 
 /** Merges changes into a presence. Throws if they are not an object, or the result is too large. */
 export function mergePresence(

@@ -113,16 +113,14 @@ function includesTurn(servers: readonly IceServer[]): boolean {
   return servers.flatMap(({ urls }) => urls).some((url) => url.startsWith('turn'))
 }
 
-/** The lack of a TURN server deserves a warning only on a network that needs one. */
 function missingTurnFinding(type: NatType | undefined): Finding {
-  if (type === 'symmetric' || type === 'udp-blocked') {
-    return turn.warn(
-      `This edge has no TURN server, but this network needs one for WebRTC. ${RELAYED}`,
-      'The operator of the edge can add one. See docs/operations.md.',
-    )
-  }
+  const isStrict = type === 'symmetric' || type === 'udp-blocked'
+  const where = isStrict ? 'behind strict NATs, such as this network’s' : 'behind strict NATs'
 
-  return turn.ok(`This edge has no TURN server. ${RELAYED}`)
+  return turn.warn(
+    `This edge has no TURN server, so calls will fail ${where}. ${RELAYED}`,
+    'If the app has calls, the operator of the edge should add one. See docs/operations.md.',
+  )
 }
 
 export function turnFinding(result: TurnResult): Finding {

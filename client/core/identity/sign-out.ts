@@ -158,7 +158,7 @@ async function waitUntilSent(
 
   const description = new Intl.ListFormat('en').format(unsent)
   throw new WaypostError('unsent-work', `this device has not yet sent ${description}`, {
-    hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
+    hint: 'They need a connection, and the right to write. Ask the user whether to lose them with `signOut({ discardUnsent: true })`.',
   })
 }
 

@@ -76,7 +76,8 @@ export interface PrivateDocument<Presence extends object = DeclaredPresence>
   readonly ready: Promise<ReadyDocument<PrivateDocument<Presence>>>
   /**
    * A URL that opens this document for existing members. It does not grant access to anyone else.
-   * It is set once the document is ready.
+   * It is set once the document is ready. It begins with the current page's address, including its
+   * query, but `openPrivateDocument` needs only the part from `#` on.
    */
   readonly url: string | undefined
   readonly members: DocumentMembers
@@ -290,7 +291,8 @@ export interface DocumentMembers {
    * this.
    *
    * @throws {WaypostError} `not-found` if the user has never connected, or `mailbox-full` if too
-   * many unopened documents are waiting.
+   * many unopened documents are waiting. In that case they have become a member, but the document
+   * is not on their list.
    * @example
    * await notes.members.add({ userId: 'bob' }, 'write')
    */

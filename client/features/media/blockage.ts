@@ -7,7 +7,7 @@ import type { CallBlockedReason } from './api.ts'
 export const CONNECT_MS_MAX = 10_000
 
 const HINTS: Readonly<Record<CallBlockedReason, string>> = {
-  'no-answer': 'The peer has not answered. Check that it has called `openCall()`.',
+  'no-answer': 'The peer has not answered. It has no WebRTC, or has not called `openCall()`.',
   'no-turn': 'No direct path to the peer, and calls do not use the relay. Set up a TURN server.',
   'no-credentials': 'The edge has not issued credentials for TURN. Run `npx waypost doctor`.',
   'turn-unreachable':

@@ -4,7 +4,7 @@
  * The total video bitrate for all receivers of a stream. Most internet connections can upload at
  * twice this rate.
  */
-const VIDEO_BITS_PER_SECOND = 3_000_000
+export const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_PER_SECOND_MIN = 150_000
 

@@ -9,7 +9,7 @@ import type {
   NameArgument,
 } from '../../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
+import { isReservedName, isRoomName, ROOM_NAME_RULE } from '../../../protocol/core/base/names.ts'
 import type { JobInput } from '../../../protocol/features/server/jobs.ts'
 import type { Doc } from '../documents/yjs.ts'
 import { addUsers, checkTokenUserId, publishUserKeys, type Server } from './add-users.ts'
@@ -54,6 +54,10 @@ export interface MemberCalls {
    * may be the first. The members of a room get it on `room.channel(channel)`. In both cases,
    * `from.userId` is `SERVER_USER_ID`. The call resolves when the message is in the user's mailbox,
    * or has been delivered to the room.
+   *
+   * If the user has devices, but next logs in with a browser that they have never used, the message
+   * gets there only when it is repeated, about a day later. For what must be seen, `post()` to a
+   * feed instead.
    *
    * @throws {WaypostError} `not-found` if the user has never logged in, and `env` has no
    * IDENTITY_SECRET. After a `timeout`, mail is still delivered, so do not send it again.
@@ -174,7 +178,7 @@ async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise
 
 export function checkRoomName(room: string): void {
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
-    throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
+    throw new TypeError(`invalid room name: ${JSON.stringify(room)}. ${ROOM_NAME_RULE}`)
   }
 }
 

@@ -32,7 +32,7 @@ const REFUSALS: RouteErrors = {
   // Too many documents have been shared with the recipient, and wait to be opened.
   'mailbox-full': {
     code: 'mailbox-full',
-    hint: 'Try again after the user has opened or dismissed some of them.',
+    hint: 'They are a member now, but it is not on their list. Send them its `url`, or add them again once they have opened or dismissed others.',
   },
 }
 

@@ -32,6 +32,9 @@ export function isRoomName(text: string): boolean {
   )
 }
 
+/** For the error that refuses an application's name for a room. */
+export const ROOM_NAME_RULE = `It must be one line of 1 to ${NAME_LENGTH_MAX} characters, other than '.', '..' and 'waypost/…'.`
+
 /** A *password tag* is derived from a password, and stands for it in an address. */
 export const PASSWORD_TAG_PATTERN = '^[A-Za-z0-9_-]{22}$'
 

@@ -87,6 +87,14 @@ describe('in a room', () => {
     await expect(byMail).rejects.toThrow(`not a peer id: "bob". ${advice}`)
   })
 
+  it('does not take a connection id for the name of a user', async () => {
+    const to = room.peers[0]?.connectionId as string
+
+    const sending = ada.run(() => room.channel('chat').send('hi', { to }))
+
+    await expect(sending).rejects.toMatchObject({ hint: expect.stringContaining('`room.peers`') })
+  })
+
   it('calls an absent user a user, and advises the feature for mail', async () => {
     const sending = ada.run(() => room.channel('chat').send('hi', { to: NOBODY }))
     await expect(sending).rejects.toMatchObject({

@@ -159,6 +159,7 @@ describe('a room', () => {
 
     for (const name of ['', '.', '..', 'a\nb', 'x'.repeat(129), '\ud800', 'waypost/mesh']) {
       expect(() => waypost.room(name)).toThrow(RangeError)
+      expect(() => waypost.room(name)).toThrow('one line of 1 to 128 characters')
     }
 
     expect(() => waypost.room(7 as never)).toThrow(TypeError)
@@ -167,6 +168,12 @@ describe('a room', () => {
     expect(() => waypost.room('x', { presence })).toThrow(
       expect.objectContaining({ code: 'too-large' }),
     )
+  })
+
+  it('points a listener for messages to the channels', async () => {
+    const room = (await openClient(edge.url)).room('x')
+
+    expect(() => room.on('message' as never, (() => {}) as never)).toThrow('arrive on a channel')
   })
 
   it('refuses a new member once the edge’s member limit is reached', async () => {

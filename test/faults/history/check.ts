@@ -188,7 +188,7 @@ function* duplicateMessage(timeline: Timeline) {
   }
 }
 
-// ---- 2. A room-wide send never succeeds in a vacuum
+// ---- 2. A message to the room reaches everyone, or they know
 
 function* broadcastInVacuum(timeline: Timeline) {
   const states = timeline.all('state').filter(({ of }) => of === 'room')

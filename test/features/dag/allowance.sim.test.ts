@@ -182,22 +182,25 @@ it('catches up a member that has been offline, although no decision follows', as
   expect(watcher.dag.data.get('count')).toBe(DECISIONS + 10)
 })
 
-it.each([1_500, MINUTE])('opens on a new device if the validators return %i ms later', async (ms) => {
-  const { team, beginOpening, peers } = await startBusyDag()
-  await team.advance(20 * SECOND)
-  const devices = peers.map(({ tab }) => tab.device)
-  for (const device of devices) {
-    device.goOffline()
-  }
+it.each([1_500, MINUTE])(
+  'opens on a new device if the validators return %i ms later',
+  async (ms) => {
+    const { team, beginOpening, peers } = await startBusyDag()
+    await team.advance(20 * SECOND)
+    const devices = peers.map(({ tab }) => tab.device)
+    for (const device of devices) {
+      device.goOffline()
+    }
 
-  await team.advance(MINUTE)
-  const { dag } = await beginOpening(await team.device('watcher', 'phone').open())
-  await team.advance(ms)
+    await team.advance(MINUTE)
+    const { dag } = await beginOpening(await team.device('watcher', 'phone').open())
+    await team.advance(ms)
 
-  for (const device of devices) {
-    device.goOnline()
-  }
+    for (const device of devices) {
+      device.goOnline()
+    }
 
-  await team.advance(20 * SECOND)
-  expect(dag.data.get('count')).toBe(DECISIONS)
-})
+    await team.advance(20 * SECOND)
+    expect(dag.data.get('count')).toBe(DECISIONS)
+  },
+)

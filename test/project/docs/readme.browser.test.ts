@@ -100,6 +100,19 @@ it("the files guide's example sends a file to the other page", async () => {
   await expectStatedOutput(SAMPLES.files, first, second)
 })
 
+it("the files guide's example downloads a file on a click", async () => {
+  const page = await openPage()
+  const output = await run(page, `${joining('downloads')}${SAMPLES.download}await room.ready`)
+  await logs(output, 'the end')
+  await runToEnd(
+    `${joining('downloads')}${SAMPLES.download}await share(new File(['a'], 'photo.jpg'))`,
+  )
+
+  await page.getByRole('button', { name: 'Download photo.jpg' }).click()
+
+  await expectStatedOutput(SAMPLES.download, output)
+})
+
 it("the identities guide's example restores an identity", async () => {
   const page = await openPage()
   const output: string[] = []

@@ -9,7 +9,7 @@ import { ATTACHMENT_ID_BYTES } from '../../attachments/limits.ts'
 import { parseReference } from '../../attachments/reference.ts'
 
 /** Every member downloads a post unasked, so more than this is `too-large`, and needs a file. */
-const POST_BYTES_MAX = 16 * KIB
+export const POST_BYTES_MAX = 16 * KIB
 /** Encryption adds a nonce and a tag. */
 const SEALED_BYTES_MAX = POST_BYTES_MAX + 28
 /** Each file costs rows when its post is stored and deleted. More are a `RangeError`. */

@@ -16,8 +16,12 @@ async function startRelayedChat() {
 
   /** Eve sends something after each minute of silence, until she is removed. */
   const chatFor = async (minutes: number) => {
-    for (let minute = 0; minute < minutes && eve.state !== 'closed'; minute++) {
+    for (let minute = 0; minute < minutes; minute++) {
       await edge.advance(MINUTE_MS)
+      if (eve.state === 'closed') {
+        return
+      }
+
       const count = Math.random()
       eve.updatePresence({ count })
       await expect

@@ -46,6 +46,16 @@ it('describes the routes of the HTTP API', async () => {
   await expectAccessible(page, 'api-phone')
 })
 
+it('opens the page of the HTTP API with a request to try', async () => {
+  const { page } = await openDashboard()
+  await follow(page, 'HTTP API')
+
+  await page.getByRole('button', { name: 'Try it' }).click()
+
+  await page.getByText('HTTP 200').waitFor()
+  expect(await page.locator('summary').first().innerText()).toContain('GET /health')
+})
+
 it('runs an example on its own edge, and one with a server until it is stopped', SLOW, async () => {
   const { page, url, child } = await openDashboard('examples')
   await follow(page, 'Examples')
