@@ -26,7 +26,10 @@ const totalBytes = (decisions: Iterable<Certificate>) =>
   [...decisions].reduce((sum, each) => sum + certificateBytes(each), 0)
 
 function measureMemory(): number {
+  // A collection frees array buffers in the background, and the next one waits for that.
   collectGarbage()
+  collectGarbage()
+
   const { heapUsed, arrayBuffers } = process.memoryUsage()
   return heapUsed + arrayBuffers
 }

@@ -1,7 +1,7 @@
 // A PartyKit application with the edge in its Worker. Its classes know nothing about Waypost.
 
 import { type Connection, type ConnectionContext, Server, type WSMessage } from 'partyserver'
-import { deployment } from '../../../../durable-objects/core/deployment.ts'
+import * as objectFeatures from '../../../../durable-objects/features.ts'
 import * as features from '../../../../workers/features.ts'
 import { edgeWith } from '../../../../workers/mounted-edge.ts'
 
@@ -39,6 +39,10 @@ export class GameRoom extends Server {
   }
 }
 
-const edge = edgeWith(features, deployment)
+// This file runs before workers/index.ts has filled in the shared `deployment`.
+const edge = edgeWith(features, {
+  features: Object.values(objectFeatures),
+  hasAuthorizeHook: false,
+})
 
 export default edge({ parties: { Chat, GameRoom } })
