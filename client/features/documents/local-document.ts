@@ -116,17 +116,19 @@ export class LocalDocument implements ContentView {
    * `onChange`. Returns true if they may be new.
    */
   apply(updates: readonly Uint8Array[], onChange?: (update: Uint8Array) => void): boolean {
-    if (this.#isClosed || this.isDamaged || updates.length === 0) {
+    if (this.#isClosed || updates.length === 0) {
       return false
     }
 
     try {
-      return this.#binding.apply(updates, onChange)
+      return !this.isDamaged && this.#binding.apply(updates, onChange)
     } catch (error) {
       // An observer may have thrown after the update was applied.
       reportUncaught(error)
       return true
     } finally {
+      // A damaged copy still syncs. If it kept a later harmful update, it would append that again
+      // whenever a checkpoint leaves it out, and merged with the user's edits.
       if (this.isDamaged) {
         this.copy.dropHarmful()
       }

@@ -4,12 +4,27 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { withoutLeftoverListeners } from '../../../sim/clients/schedules.ts'
 import type { LongRun } from '../../../support/long-run.ts'
-import { playDocumentSchedule } from './schedule.ts'
+import { playDocumentSchedule, type ScheduleCounts } from './schedule.ts'
 
 const FILE = new URL('failing-seeds.json', import.meta.url)
 const PRINT_EVERY = 100
 
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FILE, 'utf8'))
+
+/**
+ * Pages log the errors that a schedule causes on purpose. Node keeps what has been logged for a
+ * debugger, and an error holds on to its whole schedule, so a long run would run out of memory.
+ */
+async function playSilently(seed: number): Promise<ScheduleCounts> {
+  const { warn, error } = console
+  Object.assign(console, { warn() {}, error() {} })
+
+  try {
+    return await playDocumentSchedule(seed)
+  } finally {
+    Object.assign(console, { warn, error })
+  }
+}
 
 export const schedules: LongRun = {
   size: 1_000,
@@ -20,7 +35,7 @@ export const schedules: LongRun = {
 
     for (let seed = first; seed < first + size; seed++) {
       try {
-        const result = await withoutLeftoverListeners(() => playDocumentSchedule(seed))
+        const result = await withoutLeftoverListeners(() => playSilently(seed))
         for (const [name, count] of Object.entries(result)) {
           counts[name] = (counts[name] ?? 0) + count
         }

@@ -281,6 +281,23 @@ describe('a malicious update', () => {
     expect(errors).toEqual(['damaged', undefined, undefined])
     expect(carol.text).toBe('abc')
   })
+
+  it('that reaches a damaged copy is not uploaded again when a checkpoint leaves it out', async () => {
+    const { scene, team, log } = await startScene()
+    const mallory = await HostileClient.admit(scene, 'mallory', 'write')
+    scene.expectsBrokenYjs = true
+
+    // The first one does the damage.
+    for (const _ of [1, 2]) {
+      await mallory.appendEdit(harmfulUpdate())
+      await team.advance(2 * SECOND)
+    }
+
+    await mallory.appendCheckpoint(EMPTY_UPDATE)
+    await team.advance(MINUTE)
+
+    expect([log.checkpoint.seq, log.head.seq]).toEqual([2, 2])
+  })
 })
 
 it('the client reports its own exception as an internal error, and blames peers only for malformed data', async () => {
