@@ -142,9 +142,9 @@ it('lets both devices of a user append on a closed edge', async () => {
   )
   expect(codes.toSorted()).toEqual(['declined', 'none', 'none'])
 
-  for (const dag of dags) {
-    await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[1]))
-  }
+  // A member's own appends can be final before it has seen the others' become so.
+  await expect.poll(() => dags.map((dag) => orderOf(dag).length)).toEqual([3, 3, 3])
+  expect(dags.map(orderOf)).toEqual(dags.map(() => orderOf(dags[0])))
 })
 
 it('records nodes that join and leave, and links that are established and fail', async () => {

@@ -9,15 +9,18 @@ import { root } from '../../../scripts/paths.ts'
 import { ExampleApp } from '../../examples/example-app.ts'
 import { CloudflareApi, TURN_KEY, type Upload } from './cloudflare-api.ts'
 
-/** For each optional feature, a string from its code that survives minification. */
+/**
+ * For each optional feature, a string from its code that survives minification. It must not be in
+ * openapi.txt, which every Worker has whole.
+ */
 const TRACES = {
-  agreement: 'so that the room can found a new one',
-  ipfs: 'application/vnd.ipfs.ipns-record',
+  agreement: 'the agreement has not been founded yet',
+  ipfs: 'the stored record is not an IPNS record',
   parties: 'unknown party; set the option party to',
   peerjs: 'PeerJS server of Waypost',
-  private: '/v1/private/hops',
-  tracker: 'WebSocket of a WebTorrent tracker',
-  'y-webrtc': 'signaling socket of a y-webrtc client',
+  private: 'GET /v1/private/hops',
+  tracker: 'too many swarms on this socket',
+  'y-webrtc': 'GET /compat/y-webrtc',
 }
 
 async function featuresIn({ modules }: Upload): Promise<string[]> {
