@@ -20,7 +20,7 @@ export interface Result extends Row {
 
 type Table = readonly (readonly string[])[]
 
-const SECTION = /(<!-- results (\w+): (.*?) -->).*?(?=<!-- end -->)/gs
+const SECTION = /(<!-- results ([\w-]+): (.*?) -->).*?(?=<!-- end -->)/gs
 
 function comparisons(rows: readonly Row[]): Table {
   const hasGoals = rows.some(({ goals }) => goals.length > 0)

@@ -49,6 +49,11 @@ describe('the benchmarks', () => {
     expect(files.get(CHART)).toMatch(/Storing one message \*.*\* In a simplified setup/s)
   })
 
+  it('have a table for each section of the results page', () => {
+    const withoutTable = read(PAGE).match(/<!-- results .*-->(?!\s+\|)/g)
+    expect(withoutTable).toBeNull()
+  })
+
   it('have a results page and a chart that match the recorded results', () => {
     for (const [path, text] of renderPage(read(PAGE), readJson(RESULTS)).files) {
       expect(read(path), `Run \`node bench/publish.ts\` to regenerate ${path}`).toBe(text)
