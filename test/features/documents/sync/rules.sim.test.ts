@@ -279,7 +279,7 @@ describe('a malicious update', () => {
 
     const errors = [ada, second, carol].map(({ document }) => document.error?.code)
     expect(errors).toEqual(['damaged', undefined, undefined])
-    expect(carol.text).toBe('abc')
+    expect([ada.text, carol.text]).toEqual(['ab', 'abc'])
   })
 
   it('that reaches a damaged copy is not uploaded again when a checkpoint leaves it out', async () => {
