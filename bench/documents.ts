@@ -255,10 +255,7 @@ export const reopening: Benchmark = {
 
       const goals = max === undefined ? [] : [{ max, relativeTo: 'y-websocket' }]
       const isGenerated = opening.text === large && process.env.WAYPOST_EDITING_TRACE === undefined
-      const caveats = caveatsOf(
-        internet.caveat,
-        isGenerated ? 'The text is a generated one.' : undefined,
-      )
+      const caveats = caveatsOf(internet.caveat, isGenerated ? 'with a generated text' : undefined)
 
       return { name, title, unit: 'ms', samples, goals, caveats }
     }
