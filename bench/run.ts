@@ -133,7 +133,7 @@ process.setMaxListeners(30)
 // A terminal shows the progress on a single line, which each step overwrites.
 const { isTTY } = process.stderr
 const CLEAR_LINE = isTTY ? '\r\u001b[K' : ''
-const elapsed = () => new Date(performance.now()).toISOString().slice(14, 19)
+const elapsed = () => new Date(performance.now()).toISOString().slice(11, 19)
 const rows: Row[] = []
 const failed: string[] = []
 
