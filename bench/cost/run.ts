@@ -6,7 +6,8 @@
 // - `npm run cost -- chat mail` measures only those scenarios, and leaves the docs alone.
 // - `--publish` writes those scenarios' rows into the docs, and keeps all others.
 // - `--fast` skips the time between messages, in many small jumps of all clocks. A chat then takes
-//   a few minutes. That keeps a core busy, so measure one scenario at a time.
+//   a few minutes. That keeps a core busy, so measure one scenario at a time. It can also add to
+//   the GB-seconds.
 // - `--minutes 2` shortens the visits, which overstates the cost of arriving. Such a run only
 //   prints its tables.
 // - `--resume` keeps the results that earlier runs have left in dist/cost, and measures the rest.
