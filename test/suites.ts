@@ -35,7 +35,7 @@ const LONGER = [
   'project/refused-writes.sim',
   'contract/rooms/{audience,delivery,membership,priorities,recipients,timeouts}.sim',
   'core/success.worker',
-  'dag/dag.sim',
+  'dag/{allowance,dag}.sim',
   'dht/{mesh.sim,discovery}',
   'documents/{checkpoints,feed-attacks,hostile-members,live-edits,offline-attachments,presence}.sim',
   'documents/{identity-replacement,interruptions,life-cycle,room-document,schedules,typists}.sim',
