@@ -166,6 +166,18 @@ it("fails with Cloudflare's errors from the moment that a daily limit is reached
   expect(await get(edge, 'read')).toBe('3')
 })
 
+it("answers every upload with Cloudflare's error at the limit for Worker requests", async () => {
+  await using edge = await startFixture()
+  await edge.setLimits({ workerRequests: 0 })
+  const body = new Uint8Array(200_000)
+
+  // An unread body can break its own connection, or that of the next request.
+  for (let uploads = 0; uploads < 50; uploads++) {
+    const response = await fetch(edge.url, { method: 'POST', body })
+    expect(await response.text()).toBe('error code: 1027')
+  }
+})
+
 it('enforces the fixed limits that only Cloudflare has', async () => {
   await using edge = await startFixture()
   const limits = [

@@ -93,6 +93,8 @@ export class Platform implements Controls, Housekeeping {
 
     const refusal = ledger.findLimitError(Date.now(), 'workerRequests')
     if (refusal !== undefined) {
+      // workerd drops a connection whose body is unread, and the refusal could be lost with it.
+      await request.body?.pipeTo(new WritableStream())
       return new Response(refusal, { status: 429 })
     }
 
