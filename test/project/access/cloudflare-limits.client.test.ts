@@ -1,6 +1,7 @@
 // Reaches each of Cloudflare's limits in real workerd while pages are open, and lifts it again.
 // refused-writes.sim.test.ts covers long limits, and those that begin in the middle of a write.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, onTestFinished } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { attachments } from '../../../client/attachments.ts'
@@ -8,6 +9,7 @@ import { openDht } from '../../../client/dht/index.ts'
 import { openAgreement } from '../../../client/features/agreement/index.ts'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
+import { REFUSAL_CACHE_MS } from '../../../protocol/core/edge/allowance/payments.ts'
 import { body, shows } from '../../features/documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { codeOf } from '../../support/clients/clients.ts'
@@ -95,7 +97,11 @@ async function reachAndLift({ name, limits, hibernates, refusesFrames = true }: 
 
   await edge.setLimits({})
 
+  // The edge repeats each payer's last refusal for a while, even though the limit has been lifted.
+  const refusalsForgotten = sleep(REFUSAL_CACHE_MS)
+
   return async () => {
+    await refusalsForgotten
     await expect.poll(() => notes.saved, { ...RECOVERY, message: name }).toBe('edge')
     expect.soft(await write('after'), name).toEqual(['none', 'none', 'none'])
     expect

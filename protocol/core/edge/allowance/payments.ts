@@ -48,7 +48,7 @@ export function getLedger(env: ServiceEnv, payer: PackedAccount): Remote<LedgerS
 /** This is half of what the Worker waits for an object, which must not be blamed for the ledger. */
 const DRAW_TIMEOUT_MS = 5_000
 /** An isolate repeats a refusal for this long, so that a client's retries cost few calls. */
-const REFUSAL_CACHE_MS = 30_000
+export const REFUSAL_CACHE_MS = 30_000
 /** It repeats a failure for this long, so that queued payments do not each wait for the timeout. */
 const FAILURE_CACHE_MS = 1_000
 
