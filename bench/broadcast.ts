@@ -48,7 +48,7 @@ class Audience {
   async idle({ roundMs }: Effort): Promise<number> {
     return this.#measured(async () => {
       const pauseMs = 1_000 / IDLE_RATE_PER_SECOND
-      for (const end = performance.now() + roundMs; performance.now() < end; ) {
+      for (const end = performance.now() + roundMs; performance.now() < end;) {
         this.#broadcast(Math.floor(Math.random() * ROOM_SIZE))
         await sleep(pauseMs)
       }

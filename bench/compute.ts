@@ -63,7 +63,7 @@ function prepare([index, count, length]: readonly [number, number, number]): voi
       }
 
       const target = segment(step + 1)
-      for (let at = 0; at < size; ) {
+      for (let at = 0; at < size;) {
         if (inbox.length === 0) {
           await arrival.promise
         }

@@ -23,7 +23,7 @@ export class Prepared {
     this.#mask = mask
     this.bytes = Buffer.allocUnsafeSlow(from + length)
     this.bytes[0] = opcode
-    this.bytes[1] = MASKED | (length < 126 ? length : 126)
+    this.bytes[1] = MASKED | Math.min(length, 126)
 
     if (from === 8) {
       this.bytes.writeUInt16BE(length, 2)

@@ -19,13 +19,7 @@ import { bundle, startWorkerd, type Worker } from './server.ts'
 import { buildPages } from './site.ts'
 
 export type Library =
-  | typeof WAYPOST
-  | 'PeerJS'
-  | 'Trystero'
-  | 'PartyKit'
-  | 'y-websocket'
-  | 'Hocuspocus'
-  | 'Nostr'
+  typeof WAYPOST | 'PeerJS' | 'Trystero' | 'PartyKit' | 'y-websocket' | 'Hocuspocus' | 'Nostr'
 
 export interface Stage<Name extends Library> {
   readonly internet: Internet

@@ -5,7 +5,7 @@
 import { VERSION } from '../protocol/core/base/version.ts'
 import { COMMANDS } from './commands.ts'
 import { CommandError, helpHint } from './terminal.ts'
-import { isNodeRecent, NODE_VERSION_MIN } from './tools.ts'
+import { isAtLeast, NODE_VERSION_MIN } from './tools.ts'
 
 const summaries = Object.entries(COMMANDS).map(
   ([name, { summary }]) => `  ${name.padEnd(10)} ${summary}\n`,
@@ -32,10 +32,10 @@ async function run(): Promise<void> {
     throw new CommandError(`There is no command "${name}".`, USAGE)
   }
 
-  const runsOnAnyNode = ['init', 'predeploy'].includes(name) || args.includes('--help')
-  if (!runsOnAnyNode && !isNodeRecent()) {
+  // `predeploy` runs inside `wrangler deploy`, often on a build service that chooses its own Node.
+  if (name !== 'predeploy' && !isAtLeast(process.versions.node, NODE_VERSION_MIN)) {
     throw new CommandError(
-      `This command needs Node ${NODE_VERSION_MIN} or newer, and this is ${process.versions.node}.`,
+      `Waypost needs Node ${NODE_VERSION_MIN} or newer, and this is ${process.versions.node}.`,
       'Install a newer one from nodejs.org or conda-forge.',
     )
   }

@@ -1,20 +1,13 @@
 // `npx waypost init` creates a small, working application from one of the examples. It only adds:
-// no existing file is replaced, and no field of package.json is changed. It also runs on Node 20.
+// no existing file is replaced, and no field of package.json is changed.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
-import { basename, delimiter, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
+import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
 import { ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, exampleFiles, importedPackages, writeExample } from './examples.ts'
 import { CommandError, say } from './terminal.ts'
-import {
-  dependencyRange,
-  findNodePackage,
-  isAtLeast,
-  NODE_VERSION_MIN,
-  testedVersion,
-  WAYPOST_FOLDER,
-} from './tools.ts'
+import { dependencyRange, testedVersion, WAYPOST_FOLDER } from './tools.ts'
 
 interface PackageJson {
   readonly name?: string
@@ -23,7 +16,6 @@ interface PackageJson {
   readonly scripts?: Readonly<Record<string, string>>
   readonly dependencies?: Readonly<Record<string, string>>
   readonly devDependencies?: Readonly<Record<string, string>>
-  readonly optionalDependencies?: Readonly<Record<string, string>>
   readonly overrides?: Readonly<Record<string, unknown>>
   readonly allowScripts?: Readonly<Record<string, boolean>>
 }
@@ -58,15 +50,6 @@ const CLOUDFLARE_PLUGIN = '@cloudflare/vite-plugin'
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
 const IGNORED_WITH_NEXTJS = ['node_modules', '.next', 'next-env.d.ts', '.env.local', 'app.sqlite']
-
-/**
- * The search path without the folders that npx has added. Their `node` is not the machine's, and
- * the installation may replace it.
- */
-const MACHINE_PATH = (process.env.PATH ?? '')
-  .split(delimiter)
-  .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
-  .join(delimiter)
 
 const readme = (name: string, manager: string) => `# ${name}
 
@@ -237,9 +220,8 @@ function pnpmSettings(example: string, overrides: Overrides = {}): string {
 }
 
 /**
- * Returns the folder's dependencies together with those that it lacks. We pin the tested versions,
- * because npm would choose older ones when it runs on an old Node. A library that Waypost also uses
- * gets Waypost's range, so that both share one copy.
+ * Returns the folder's dependencies together with those that it lacks, in the versions that we test.
+ * A library that Waypost also uses gets Waypost's range, so that both share one copy.
  */
 function addDependencies(folder: string, example: string, template: PackageJson) {
   const files = exampleFiles(example)
@@ -260,7 +242,7 @@ function addDependencies(folder: string, example: string, template: PackageJson)
     'waypost',
   ]
 
-  const { dependencies, devDependencies, optionalDependencies } = readPackageJson(folder) ?? {}
+  const { dependencies, devDependencies } = readPackageJson(folder) ?? {}
   const installed = { ...dependencies, ...devDependencies }
   const findSpecifier = (name: string) =>
     name === 'waypost'
@@ -274,39 +256,7 @@ function addDependencies(folder: string, example: string, template: PackageJson)
   return {
     dependencies: { ...dependencies, ...pinMissing(libraries) },
     devDependencies: { ...devDependencies, ...pinMissing(tools) },
-    ...(needsNode(folder) && {
-      optionalDependencies: { ...nodeDependency(), ...optionalDependencies },
-    }),
   }
-}
-
-function machineNodeVersion(): string {
-  const env = { ...process.env, PATH: MACHINE_PATH }
-  const { stdout } = spawnSync('node', ['--version'], { env, encoding: 'utf8' })
-  return stdout?.trim().replace(/^v/, '') ?? '0'
-}
-
-function needsNode(folder: string): boolean {
-  const { dependencies, devDependencies } = readPackageJson(folder) ?? {}
-  const hasOwnNode = 'node' in { ...dependencies, ...devDependencies }
-
-  return !hasOwnNode && !isAtLeast(machineNodeVersion(), NODE_VERSION_MIN)
-}
-
-/**
- * An app's Node must come back with every installation, so it cannot be conda-forge's. This package
- * has no install script, the app's lockfile records its hash, and other platforms skip it.
- */
-function nodeDependency(): Versions {
-  const nodePackage = findNodePackage()
-  if (nodePackage === undefined) {
-    throw new CommandError(
-      `wrangler needs Node ${NODE_VERSION_MIN} or newer, and this is ${machineNodeVersion()}.`,
-      'Install a newer one from nodejs.org or conda-forge.',
-    )
-  }
-
-  return Object.fromEntries([nodePackage])
 }
 
 /**
@@ -366,21 +316,14 @@ function findPackageManager(folder: string): string {
 
 function install(apps: readonly App[], manager: string): void {
   say(`Installing with ${manager}. This downloads several hundred megabytes …`)
-  if (apps.some(({ folder }) => needsNode(folder))) {
-    say(
-      `Node ${machineNodeVersion()} is too old for wrangler, so the app gets a third party's copy,\n` +
-        `${findNodePackage()?.join('@')}. Remove that package once you have updated Node.`,
-    )
-  }
 
   // In CI, pnpm would otherwise refuse to add the new packages to its lockfile.
   const flags = { npm: '--no-audit --no-fund --loglevel=error', pnpm: '--no-frozen-lockfile' }
   const command = `${manager} install ${flags[manager as keyof typeof flags] ?? ''}`
-  const env = { ...process.env, PATH: MACHINE_PATH }
   const folders = apps.map(({ folder }) => folder)
 
   for (const cwd of folders) {
-    const { status } = spawnSync(command, { cwd, env, stdio: 'inherit', shell: true })
+    const { status } = spawnSync(command, { cwd, stdio: 'inherit', shell: true })
     if (status !== 0) {
       throw new CommandError(
         `\`${manager} install\` failed.`,

@@ -23,14 +23,6 @@ export function dependencyRange(name: string): string | undefined {
   return readManifest('.').dependencies[name]
 }
 
-/** Returns the npm package that contains Node for this platform, if there is one. */
-export function findNodePackage(): [name: string, version: string] | undefined {
-  const platform = `${process.platform.replace('win32', 'win')}-${process.arch}`
-  const packages = Object.entries<string>(readManifest('scripts/node').optionalDependencies)
-
-  return packages.find(([name]) => name.endsWith(`-${platform}`))
-}
-
 /** Returns the folder of the package that code in the folder `from` would import. */
 export function findPackage(name: string, from: string): string | undefined {
   const parents = createRequire(resolve(from, 'package.json')).resolve.paths(name) ?? []
@@ -47,7 +39,4 @@ export function isAtLeast(version: string, minimum = '0'): boolean {
   return version.localeCompare(minimum, 'en', { numeric: true }) >= 0
 }
 
-/** wrangler needs this version too. */
-export const NODE_VERSION_MIN = '22.19'
-
-export const isNodeRecent = () => isAtLeast(process.versions.node, NODE_VERSION_MIN)
+export const NODE_VERSION_MIN = '26'

@@ -25,9 +25,8 @@ import { findBrowser, installBrowser, isBrowserDisabled } from './find-browser.m
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 const windows = process.platform === 'win32'
 
-// The oldest Node that we run the tests on, and the one that we take from conda-forge. The tests
-// need `using` and post-quantum WebCrypto, so the Node 22 that is enough for an app will not do.
-const NODE_VERSION = '24.16.0'
+// The oldest Node that we run the tests on, and the one that we take from conda-forge.
+const NODE_VERSION = '26.10.0'
 
 // A downloaded Node stays outside our own node_modules, which `npm ci` empties at the same time.
 const nodeProject = join(root, 'scripts', 'node')

@@ -4,7 +4,7 @@ name: Audit
 
 on:
   schedule:
-    - cron: '43 3 * * *'
+    - cron: "43 3 * * *"
   pull_request:
     paths: [package-lock.json, examples/package-lock.json]
   workflow_dispatch:
@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
       # The package bundles some of its devDependencies, so those are audited too.
       - run: npm audit --package-lock-only --audit-level=moderate

@@ -20,10 +20,10 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    # The tests install Debian's browsers as root. Node 20 is the oldest version on which a fresh
-    # clone must work. The NAT emulator needs a privileged container for its network namespaces.
+    # The tests install Debian's browsers as root. The NAT emulator needs a privileged container
+    # for its network namespaces.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --init --shm-size=2g --privileged
     timeout-minutes: 90
     env:
@@ -34,7 +34,6 @@ jobs:
           persist-credentials: false
       # The checkout belongs to the runner's user, and the tests list its files with git.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: npm install --global npm@11
       - run: .ci/download-vectors
       - if: ${{ !inputs.all }}
         run: .ci/run
@@ -59,6 +58,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - run: .ci/start-and-pack
         shell: bash

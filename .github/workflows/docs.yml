@@ -20,7 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - run: npm run docs:build
         env:
           # Set the repository variable DOCS_BASE to / if the site has a domain of its own.

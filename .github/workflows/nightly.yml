@@ -4,7 +4,7 @@ name: Nightly
 
 on:
   schedule:
-    - cron: '17 2 * * *'
+    - cron: "17 2 * * *"
   workflow_dispatch:
     inputs:
       seed:
@@ -23,7 +23,7 @@ jobs:
   larger:
     runs-on: ubuntu-latest
     container:
-      image: node:24-trixie
+      image: node:26-trixie
       options: --init --shm-size=2g
     timeout-minutes: 180
     steps:
@@ -41,7 +41,7 @@ jobs:
     runs-on: ubuntu-latest
     # The fuzzer needs the glibc of Debian 13.
     container:
-      image: node:24-trixie
+      image: node:26-trixie
       options: --init --shm-size=2g
     timeout-minutes: 180
     strategy:

@@ -13,7 +13,11 @@ const OPPOSITE_FLAGS: Readonly<Record<string, string>> = {
 }
 
 /** Returns the keys that change. wrangler has already applied the selected environment to `app`. */
-export function addEdge(app: WorkerConfig, edgePath: string, edge = edgeConfig()) {
+export function addEdge(
+  app: WorkerConfig,
+  edgePath: string,
+  edge = edgeConfig(),
+): Partial<WorkerConfig> {
   if (app.main === undefined) {
     throw new Error('The edge runs in your Worker. Set "main" in your wrangler configuration.')
   }
@@ -43,7 +47,7 @@ export function addEdge(app: WorkerConfig, edgePath: string, edge = edgeConfig()
       ...app.durable_objects,
       bindings: [...app.durable_objects.bindings, ...bindings],
     },
-    exports: declareClasses(app, edge.exports),
+    exports: declareClasses(app, edge.exports as WorkerConfig['exports']),
     assets: { ...app.assets, binding, run_worker_first: addRoutes(app, edgePath) },
     vars: { ...edge.vars, ...app.vars, ...(binding !== 'ASSETS' && { ASSETS_BINDING: binding }) },
     // Invocation logs contain access tokens, so they stay off unless they are asked for by name.
@@ -100,7 +104,7 @@ function refuseClashes(
  * has to add our migration. Cloudflare runs those after the last tag that it has seen, so if we
  * appended one, it would skip all that the application adds later.
  */
-function declareClasses(app: WorkerConfig, edgeExports: Readonly<Record<string, unknown>>) {
+function declareClasses(app: WorkerConfig, edgeExports: WorkerConfig['exports']) {
   if (app.migrations.length === 0) {
     return { ...edgeExports, ...app.exports }
   }

@@ -85,8 +85,7 @@ const READER_SCRIPT = `
 `
 
 type ReadResult =
-  | { readonly rawConfig: WranglerConfig }
-  | { readonly problem: string; readonly line?: number }
+  { readonly rawConfig: WranglerConfig } | { readonly problem: string; readonly line?: number }
 
 /**
  * Reads a configuration as it is written, without wrangler's defaults. Another process does that,

@@ -5,6 +5,7 @@ import { bodyLimit } from 'hono/body-limit'
 import { html } from 'hono/html'
 import { ipRestriction } from 'hono/ip-restriction'
 import { type JwtVariables, jwt, sign } from 'hono/jwt'
+import { mount } from 'hono/mount'
 import { proxy } from 'hono/proxy'
 import { secureHeaders } from 'hono/secure-headers'
 import { timeout } from 'hono/timeout'
@@ -27,7 +28,7 @@ app.use(secureHeaders())
 app.use(ipRestriction(addressOf, { denyList: ['203.0.113.0/24'] }))
 
 // The edge has its own size limits and cache rules, so it comes before ours.
-app.mount('/edge', edge().fetch, { replaceRequest: false })
+app.all('/edge/*', mount(edge().fetch, { replaceRequest: false }))
 
 app.use(bodyLimit({ maxSize: 1_000_000 }))
 

@@ -9,6 +9,7 @@ import { type Context, Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { getSignedCookie, setSignedCookie } from 'hono/cookie'
 import { csrf } from 'hono/csrf'
+import { mount } from 'hono/mount'
 import { edge } from 'waypost/edge'
 import { createBackend } from 'waypost/server'
 import { BOT, type Card, FIRST_CARDS, person, ROOM, TEAM } from './team.ts'
@@ -27,7 +28,7 @@ const LOGIN_SECONDS = 30 * 24 * 3600
 const USER_IDS = TEAM.map(({ id }) => id)
 
 const app = new Hono<{ Bindings: Env }>()
-app.mount('/edge', edge().fetch, { replaceRequest: false })
+app.all('/edge/*', mount(edge().fetch, { replaceRequest: false }))
 
 // Without this, a form on another site could sign a visitor in as someone else.
 app.use('/api/*', csrf())

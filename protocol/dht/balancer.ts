@@ -191,11 +191,7 @@ export type Strategy = (targets: readonly Target[], caller: Caller) => number
  *   peers, so use it for caches, and not for state.
  */
 export type BalancerStrategy =
-  | 'least-connections'
-  | 'round-robin'
-  | 'weighted-response-time'
-  | 'geographic'
-  | 'consistent-hash'
+  'least-connections' | 'round-robin' | 'weighted-response-time' | 'geographic' | 'consistent-hash'
 
 export const STRATEGIES: Readonly<Record<BalancerStrategy, (random: Random) => Strategy>> = {
   'least-connections': leastConnections,

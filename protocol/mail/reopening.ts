@@ -37,8 +37,7 @@ export type ReopeningInput<Mailbox> =
   | { readonly kind: 'wake' }
 
 export type ReopeningEffect<Mailbox> =
-  | { readonly kind: 'reopen'; readonly mailbox: Mailbox }
-  | { readonly kind: 'allowTokenRetry' }
+  { readonly kind: 'reopen'; readonly mailbox: Mailbox } | { readonly kind: 'allowTokenRetry' }
 
 interface MailboxBackoff {
   /** Why the last socket was refused. It is cleared once a socket is accepted. */

@@ -3,8 +3,8 @@
 // a name through imports and exports needs only the syntax trees.
 
 import { posix } from 'node:path'
-import type { Node } from 'typescript/unstable/ast'
-import * as is from 'typescript/unstable/ast/is'
+import type { Node } from 'typescript/ast'
+import * as is from 'typescript/ast/is'
 import { read, readJson } from '../repository/repository-files.ts'
 import { parse, type Source, walk } from '../repository/source.ts'
 

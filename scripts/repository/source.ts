@@ -1,15 +1,11 @@
 // Parses TypeScript files into syntax trees, and provides the queries that the architecture rules
 // need. It uses the compiler's own parser on files in memory, so strings and comments cannot
-// confuse the rules. The compiler marks this interface as unstable, so its version is pinned
-// exactly, and only this file uses it.
+// confuse the rules.
 
-import { type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast'
-import * as is from 'typescript/unstable/ast/is'
-import {
-  forEachLeadingCommentRange,
-  forEachTrailingCommentRange,
-} from 'typescript/unstable/ast/scanner'
-import { API } from 'typescript/unstable/sync'
+import { type Node, type SourceFile, SyntaxKind } from 'typescript/ast'
+import * as is from 'typescript/ast/is'
+import { forEachLeadingCommentRange, forEachTrailingCommentRange } from 'typescript/ast/scanner'
+import { API } from 'typescript/sync'
 
 export interface Source {
   /** Relative to the repository, with forward slashes. */
@@ -37,48 +33,15 @@ export interface FunctionSpan {
   readonly callee?: string
 }
 
-const COMPILER_OPTIONS = {
-  jsx: 'preserve',
-  noLib: true,
-  noResolve: true,
-  types: [],
-  noEmit: true,
-  allowImportingTsExtensions: true,
-}
-
 // All calls share one compiler instance, because starting it takes longer than parsing the whole
 // repository. The compiler exits together with the test process.
-//
-// It gets only a callback for reading. With a whole virtual file system, it would ask this process
-// about every place in which an import might be found, and that takes most of the time.
-const files = new Map<string, string>()
-const api = new API({ fs: { readFile: (path) => files.get(path) ?? null } })
-let programs = 0
-let openProjects: string[] = []
+const api = new API()
 
-/** Parses the given source texts, keyed by path, as a separate program. */
+/** Parses the given source texts, keyed by path. */
 export function parse(texts: Readonly<Record<string, string>>): readonly Source[] {
-  const folder = `/source-${programs++}`
-  const config = `${folder}/tsconfig.json`
-  const paths = Object.keys(texts)
-  files.set(config, JSON.stringify({ compilerOptions: COMPILER_OPTIONS, files: paths }))
-
-  for (const path of paths) {
-    files.set(`${folder}/${path}`, texts[path] ?? '')
-  }
-
-  // Every update would revisit the projects that are still open.
-  using snapshot = api.updateSnapshot({ openProjects: [config], closeProjects: openProjects })
-  openProjects = [config]
-
-  const project = snapshot.getProject(config)
-  return paths.map((path) => {
-    const tree = project?.program.getSourceFile(`${folder}/${path}`)
-    if (tree === undefined) {
-      throw new Error(`${path} was not parsed`)
-    }
-
-    return { path, text: texts[path] ?? '', tree }
+  return Object.entries(texts).map(([path, text]) => {
+    using parsed = api.createSourceFile(`/${path}`, text)
+    return { path, text, tree: parsed.sourceFile }
   })
 }
 

@@ -97,11 +97,12 @@ async function addEdge(app: UserProject): Promise<void> {
     "{ waypost } from 'waypost/vite'",
   )
   app.replace('vite.config.js', 'cloudflare(', 'waypost(')
-  addAfter("from 'hono/secure-headers'", "import { edge } from 'waypost/edge'")
+  addAfter("from 'hono/secure-headers'", "import { mount } from 'hono/mount'")
+  addAfter("from 'hono/mount'", "import { edge } from 'waypost/edge'")
   addAfter("from 'waypost/edge'", "export * from 'waypost/edge/objects'")
   addAfter(
     'app.use(secureHeaders())',
-    "app.mount('/edge', edge().fetch, { replaceRequest: false })",
+    "app.all('/edge/*', mount(edge().fetch, { replaceRequest: false }))",
   )
   app.replace('wrangler.jsonc', '2025-10-08', edgeConfig().compatibility_date)
 

@@ -82,7 +82,7 @@ export class Runner {
     })
     process.on('unhandledRejection', (error) => this.#strayErrors.push(error))
 
-    const { default: fc } = await import('fast-check')
+    const fc = await import('fast-check')
     fc.configureGlobal({ seed: 1, numRuns: PROPERTY_RUNS, endOnFailure: true })
   }
 

@@ -78,8 +78,4 @@ export interface CallEvents<Presence extends object = DeclaredPresence> extends 
 
 /** Why a call cannot connect. The guide to calls says what to do in each case. */
 export type CallBlockedReason =
-  | 'no-answer'
-  | 'no-turn'
-  | 'no-credentials'
-  | 'turn-unreachable'
-  | 'no-path'
+  'no-answer' | 'no-turn' | 'no-credentials' | 'turn-unreachable' | 'no-path'

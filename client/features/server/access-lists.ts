@@ -18,8 +18,7 @@ import { SCOPES_PER_REQUEST_MAX } from '../../../protocol/core/access/login.ts'
  * returns those that belong on the list.
  */
 export type RoomList =
-  | readonly string[]
-  | ((wanted: string[]) => readonly string[] | Promise<readonly string[]>)
+  readonly string[] | ((wanted: string[]) => readonly string[] | Promise<readonly string[]>)
 
 const ROOM_LISTS = ['rooms', 'readOnly', 'moderates'] as const
 

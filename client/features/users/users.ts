@@ -59,8 +59,7 @@ export type KeyOwner =
 
 /** The sender of mail. `replaced` means that the key was this user's until `replacedAtMs`. */
 export type Sender =
-  | KeyOwner
-  | { readonly kind: 'replaced'; readonly userId: string; readonly replacedAtMs: number }
+  KeyOwner | { readonly kind: 'replaced'; readonly userId: string; readonly replacedAtMs: number }
 
 /** An unknown key is cached briefly, and an unknown user not at all. */
 function notFoundCacheMs(query: Query): number {

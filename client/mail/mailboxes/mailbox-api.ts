@@ -193,8 +193,10 @@ export class MailboxApi {
   async proveAndPut(
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
-    { accessKey, onWrongKey, ...options }: PutOptions,
+    { accessKey: givenKey, onWrongKey, ...options }: PutOptions,
   ): Promise<PutAnswer> {
+    let accessKey = givenKey
+
     for (let attempt = 1; ; attempt++) {
       const puts = await this.#addProofs(mailbox, envelopes, accessKey)
       if (!Array.isArray(puts)) {

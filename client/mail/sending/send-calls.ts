@@ -43,8 +43,7 @@ const LOOKUP_WAIT_MS = 3_000
 type SendOptions = RoutedMessage['options']
 
 type RecipientName =
-  | { readonly kind: 'user'; readonly id: string }
-  | { readonly kind: 'peer'; readonly id: PeerId }
+  { readonly kind: 'user'; readonly id: string } | { readonly kind: 'peer'; readonly id: PeerId }
 
 interface Recipient {
   readonly to: PeerId

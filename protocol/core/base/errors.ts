@@ -15,7 +15,7 @@ export const HINTS = {
   aborted: 'Call again if you still need the result.',
   closed: 'Open it again, with a new client if that has closed too.',
   timeout: 'Try again, or allow more time with `timeoutMs`.',
-  unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
+  unsupported: 'Waypost needs Node 26 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Check the network connection and the address of the edge.',
   'not-allowed': "Check the user's token, and the access settings of the edge.",

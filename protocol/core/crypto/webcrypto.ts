@@ -3,7 +3,7 @@
 
 import { BoundedMap } from '../base/containers/bounded-map.ts'
 import { concat } from '../base/formats/bytes.ts'
-import { fromBase64url, toMapKey } from '../base/formats/encoding.ts'
+import { toMapKey } from '../base/formats/encoding.ts'
 import { nativeEd25519 } from './ed25519.ts'
 import { identitySignatures } from './identity-keys.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
@@ -177,12 +177,8 @@ export function nativeKem(subtle: Subtle): Kem {
   }
 }
 
-/** Chromium 150 can export the public key only as raw bytes, and Node 24 only as a JWK. */
 async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> {
-  const bytes = await rawPublicKey(subtle, key, 'encapsulateBits').catch(async () => {
-    const jwk = (await subtle.exportKey('jwk', key)) as { readonly pub: string }
-    return fromBase64url(jwk.pub) ?? new Uint8Array()
-  })
+  const bytes = await rawPublicKey(subtle, key, 'encapsulateBits')
   checkSize(bytes, SIZES.kemPublicKey)
 
   return bytes

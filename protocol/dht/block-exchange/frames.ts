@@ -58,8 +58,7 @@ export function encodeMissing(): Uint8Array<ArrayBuffer> {
 }
 
 export type BlockAnswer =
-  | { readonly kind: 'block'; readonly bytes: Uint8Array }
-  | { readonly kind: 'missing' }
+  { readonly kind: 'block'; readonly bytes: Uint8Array } | { readonly kind: 'missing' }
 type FrameProblem = 'malformed' | 'too-large'
 
 export function isFrameProblem(result: readonly unknown[] | FrameProblem): result is FrameProblem {

@@ -83,9 +83,7 @@ export interface MeshRequest {
 export type MeshAnswer = t.UnionOf<typeof ANSWERS>
 
 export type MeshMessage =
-  | MeshRequest
-  | MeshAnswer
-  | { readonly kind: 'ping' | 'pong'; readonly token: number }
+  MeshRequest | MeshAnswer | { readonly kind: 'ping' | 'pong'; readonly token: number }
 
 export function isRequest(message: MeshMessage): message is MeshRequest {
   return 'lookup' in message

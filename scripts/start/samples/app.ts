@@ -30,7 +30,9 @@ export function samplesApp(startExtraEdge: StartExtraEdge) {
     c.req.header('Content-Type') === 'application/json' ? next() : c.body(null, 415),
   )
 
-  app.post('/bundle', async (c) => c.text(await bundleProgram((await c.req.json()).code)))
+  app.post('/bundle', async (c) =>
+    c.text(await bundleProgram((await c.req.json<{ code: string }>()).code)),
+  )
   app.get('/tasks.js', async (c) => {
     const [tasks = ''] = readGuide('compute').blocks
     return c.body(await bundleProgram(tasks), 200, SCRIPT)

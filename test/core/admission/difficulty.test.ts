@@ -1,7 +1,7 @@
 // Tests that the proof-of-work difficulty rises with the load, and that the replay cache remembers
 // which challenges have been used.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { CHALLENGE_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
 import {
@@ -25,8 +25,8 @@ describe('the proof-of-work difficulty', () => {
     expect(difficulty(perSecond)).toBe(bits),
   )
 
-  it('never falls as the load rises, and stays within its bounds', () => {
-    fc.assert(
+  it('never falls as the load rises, and stays within its bounds', async () => {
+    await fc.assert(
       fc.property(
         fc.double({ min: 0, noNaN: true }),
         fc.double({ min: 0, noNaN: true }),

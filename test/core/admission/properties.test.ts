@@ -1,7 +1,7 @@
 // Tests that random input neither throws nor obtains a pass, and that the solver’s SHA-256 agrees
 // with the platform’s.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import {
   ADMISSION_REFUSALS,
@@ -53,7 +53,7 @@ it('refuses a pass request of random bytes with a known reason', async () => {
   )
 
   await fc.assert(
-    fc.asyncProperty(any, async (body) => {
+    fc.property(any, async (body) => {
       expect(ADMISSION_REFUSALS).toContain(await decide(issuer, body))
     }),
   )
@@ -62,7 +62,7 @@ it('refuses a pass request of random bytes with a known reason', async () => {
 it('refuses a pass request that has random bytes after a valid challenge', async () => {
   const good = await requestOf({ keys, key, bits: 0 })
   await fc.assert(
-    fc.asyncProperty(bytes(PASS_REQUEST_BYTES - 32), async (rest) => {
+    fc.property(bytes(PASS_REQUEST_BYTES - 32), async (rest) => {
       const body = Uint8Array.from(good)
       body.set(rest, 32)
       expect(['wrong-signature', 'spent']).toContain(await decide(issuer, body))
@@ -79,7 +79,7 @@ it('refuses random text as a pass, with a known reason', async () => {
   })
 
   await fc.assert(
-    fc.asyncProperty(fc.oneof(fc.string(), letters), async (text) => {
+    fc.property(fc.oneof(fc.string(), letters), async (text) => {
       expect(ADMISSION_REFUSALS).toContain(
         await checkPass(hash, { current: keys }, text, { network: NETWORK }, NOW_MS),
       )
@@ -90,30 +90,26 @@ it('refuses random text as a pass, with a known reason', async () => {
 it('a challenge round-trips, and random bytes parse to a valid challenge or to undefined', async () => {
   const resource = await hashAudience(hash, ORIGIN, NETWORK)
   await fc.assert(
-    fc.asyncProperty(
-      fc.integer({ min: 0, max: 22 }),
-      fc.nat(4_000_000_000),
-      async (bits, timeS) => {
-        const made = await makeChallenge(
-          hash,
-          keys,
-          { scope: SCOPE.mail, resource },
-          bits,
-          timeS * 1_000,
-          random,
-        )
+    fc.property(fc.integer({ min: 0, max: 22 }), fc.nat(4_000_000_000), async (bits, timeS) => {
+      const made = await makeChallenge(
+        hash,
+        keys,
+        { scope: SCOPE.mail, resource },
+        bits,
+        timeS * 1_000,
+        random,
+      )
 
-        expect(readChallenge(made)).toEqual({
-          bytes: made,
-          timeMs: timeS * 1_000,
-          scope: SCOPE.mail,
-          bits,
-        })
-      },
-    ),
+      expect(readChallenge(made)).toEqual({
+        bytes: made,
+        timeMs: timeS * 1_000,
+        scope: SCOPE.mail,
+        bits,
+      })
+    }),
   )
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 2 * CHALLENGE_BYTES }), (any) => {
       const read = readChallenge(any)
       return read === undefined || (any.length === CHALLENGE_BYTES && read.bits <= 22)
@@ -123,7 +119,7 @@ it('a challenge round-trips, and random bytes parse to a valid challenge or to u
 
 it('the platform’s SHA-256 accepts the nonces that our solver finds', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       bytes(32),
       bytes(32),
       fc.integer({ min: 0, max: 10 }),

@@ -1,7 +1,7 @@
 // Tests that application values survive encoding unchanged, and that malicious bytes are rejected
 // safely.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
@@ -105,7 +105,7 @@ describe('a supported value', () => {
     expect((arriving(samples) as Float32Array).buffer.byteLength).toBe(8)
   })
 
-  it('arrives unchanged, whatever its shape', () => {
+  it('arrives unchanged, whatever its shape', async () => {
     const value = fc.anything({
       key,
       withBigInt: true,
@@ -115,7 +115,7 @@ describe('a supported value', () => {
       withTypedArray: true,
     })
 
-    fc.assert(
+    await fc.assert(
       fc.property(value, (sent) => {
         expect(arriving([sent])).toEqual([sent])
       }),
@@ -204,7 +204,7 @@ describe('untrusted input', () => {
     expect(() => decodeCbor(bytes(text))).toThrow(WireError)
   })
 
-  it('random bytes decode to a value or throw a WireError, and never modify a prototype', () => {
+  it('random bytes decode to a value or throw a WireError, and never modify a prototype', async () => {
     const anyBytes = fc.uint8Array({ maxLength: 60 })
     const flipped = fc
       .tuple(
@@ -218,7 +218,7 @@ describe('untrusted input', () => {
         return good
       })
 
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(anyBytes, flipped), (hostile) => {
         try {
           decodeCbor(hostile)

@@ -1,6 +1,6 @@
 // Tests the building blocks from which binary formats are described.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import * as t from '../../../protocol/core/base/formats/codec.ts'
 import { fromHex, toHex } from '../../../protocol/core/base/formats/encoding.ts'
@@ -66,9 +66,9 @@ describe('the codec', () => {
     expect(() => t.encode(t.sized(t.rest, t.u8), new Uint8Array(256))).toThrow(RangeError)
   })
 
-  test('never throws from tryDecode, whatever the input', () => {
+  test('never throws from tryDecode, whatever the input', async () => {
     const input = fc.tuple(fc.integer({ min: 0x10, max: 0x15 }), fc.uint8Array())
-    fc.assert(
+    await fc.assert(
       fc.property(input, ([type, body]) => void t.tryDecode(FRAME, Uint8Array.of(type, ...body))),
     )
   })

@@ -1,6 +1,6 @@
 // Tests that a byte stream is split into the same frames however it is chunked.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { Reader, WireError, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import { FrameSplitter } from '../../../protocol/core/base/formats/frame-splitter.ts'
@@ -38,9 +38,9 @@ function split(frames: readonly Uint8Array[], chunkBytes: number): Uint8Array[] 
 }
 
 describe('FrameSplitter', () => {
-  test('returns the same frames for every chunk size', () => {
+  test('returns the same frames for every chunk size', async () => {
     const frames = fc.array(fc.option(fc.uint8Array()).map(frameOf))
-    fc.assert(
+    await fc.assert(
       fc.property(frames, fc.integer({ min: 1, max: 40 }), (sent, chunkBytes) => {
         expect(split(sent, chunkBytes)).toEqual(sent)
       }),

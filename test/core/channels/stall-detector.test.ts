@@ -23,7 +23,7 @@ function run({
   const detector = new StallDetector(timeoutMs)
   detector.receive({ kind: 'start' }, 0)
 
-  for (let nowMs = 0; nowMs < 2 * HOUR_MS; ) {
+  for (let nowMs = 0; nowMs < 2 * HOUR_MS;) {
     nowMs = detector.wakeAtMs as number
     detector.receive({ kind: 'wake' }, nowMs)
 

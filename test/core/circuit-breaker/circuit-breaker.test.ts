@@ -1,7 +1,7 @@
 // Tests when the circuit breaker opens, which calls it allows while it is open, and when it closes
 // again. The tests control the clock.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   BREAKER,
@@ -302,7 +302,7 @@ describe('a breaker’s health', () => {
   })
 })
 
-it('a breaker recovers after any sequence of calls, allows one probe at a time, and allows no calls while it is open', () => {
+it('a breaker recovers after any sequence of calls, allows one probe at a time, and allows no calls while it is open', async () => {
   const step = fc.record({
     afterMs: fc.nat(5_000),
     outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'inconclusive'),
@@ -310,7 +310,7 @@ it('a breaker recovers after any sequence of calls, allows one probe at a time, 
     tryCall: fc.boolean(),
   })
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
       const breaker = new CircuitBreaker()
       let nowMs = START

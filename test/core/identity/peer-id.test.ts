@@ -1,7 +1,7 @@
 // Tests the text form of peer ids. Each id has exactly one encoding, and invalid text throws.
 
 import { createHash } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { isPeerId, PEER_ID_BYTES, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -16,8 +16,8 @@ describe('a peer id', () => {
     expect(peerIdText(id)).toBe('bciqohmgeikmpyhautl57jsezn64sij5oihsgjg4tjssjlgi3pbjlqvi')
   })
 
-  it('decodes to the same bytes', () => {
-    fc.assert(
+  it('decodes to the same bytes', async () => {
+    await fc.assert(
       fc.property(ids, (id) => {
         const text = peerIdText(id)
         expect(isPeerId(text)).toBe(true)

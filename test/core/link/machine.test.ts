@@ -1,6 +1,6 @@
 // Tests the invariants of protocol/core/link/machine.ts through its inputs and effects.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import * as t from '../../../protocol/core/base/formats/basic-codecs.ts'
@@ -192,10 +192,10 @@ function checkSchedule(pair: Pair, steps: readonly Step[]): void {
 }
 
 describe('over carriers that lose, repeat and reorder', () => {
-  it('each message arrives once and in order, and its sender learns the true outcome', () => {
+  it('each message arrives once and in order, and its sender learns the true outcome', async () => {
     const steps = fc.array(step, { maxLength: 60, size: 'max' })
 
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(), conditions, conditions, steps, (seed, relay, direct, schedule) => {
         const pair = new Pair(seeded(seed))
         pair.conditions = { relay, direct }

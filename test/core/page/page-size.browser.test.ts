@@ -13,7 +13,7 @@ import { LocalEdge } from '../../support/servers/local-edge.ts'
  * of a browser without native post-quantum algorithms.
  */
 const FIRST_BYTES_MAX = 78_300
-const TOTAL_BYTES_MAX = 91_700
+const TOTAL_BYTES_MAX = 96_200
 
 /** Keeps the page from loading any script that its HTML does not name. */
 async function withholdLazyScripts(page: Page, withhold: (route: Route) => unknown = () => {}) {

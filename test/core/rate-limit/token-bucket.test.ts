@@ -1,7 +1,7 @@
 // Compares the token bucket with the textbook model, in which a token count refills at a fixed rate
 // up to the burst size.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { FULL_BUCKET, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
 import { cases } from '../../support/cases.ts'
@@ -18,8 +18,8 @@ const steps = fc.array(
 )
 
 describe('the token bucket', () => {
-  it('grants exactly the same requests as the textbook model', () => {
-    fc.assert(
+  it('grants exactly the same requests as the textbook model', async () => {
+    await fc.assert(
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
         let paidUntilMs = FULL_BUCKET
@@ -47,8 +47,8 @@ describe('the token bucket', () => {
     )
   })
 
-  it('reports the retry time to the millisecond', () => {
-    fc.assert(
+  it('reports the retry time to the millisecond', async () => {
+    await fc.assert(
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
         let paidUntilMs = FULL_BUCKET

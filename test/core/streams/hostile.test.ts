@@ -1,7 +1,7 @@
 // Tests streams against a hostile peer. The peer may lose its own streams, but must not be able to
 // make a client exceed its limits, throw, or reply endlessly.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import {
@@ -248,7 +248,7 @@ describe('invalid messages', () => {
     expect(decodeStreams(hello!.message)).toEqual({ from: 5, to: 9, frames: [] })
   })
 
-  it('random messages cause no exception, and exceed no limit', () => {
+  it('random messages cause no exception, and exceed no limit', async () => {
     const id = fc.integer({ min: 0, max: 12 })
     const frame: fc.Arbitrary<StreamFrame> = fc.oneof(
       id.map(open),
@@ -287,7 +287,7 @@ describe('invalid messages', () => {
       { maxLength: 30 },
     )
 
-    fc.assert(
+    await fc.assert(
       fc.property(
         messages,
         fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 5 }),

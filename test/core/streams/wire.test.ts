@@ -2,7 +2,7 @@
 // what was encoded, and that all other bytes give a WireError.
 
 import { readFileSync } from 'node:fs'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError, Writer } from '../../../protocol/core/base/formats/bytes.ts'
 import {
@@ -149,16 +149,16 @@ describe('stream frame numbers', () => {
 })
 
 describe('a streams message', () => {
-  it('decodes to what was encoded', () => {
-    fc.assert(
+  it('decodes to what was encoded', async () => {
+    await fc.assert(
       fc.property(anyMessage, (message) => {
         expect(decodeStreams(encoded(message))).toEqual(message)
       }),
     )
   })
 
-  it('that was modified is either refused or is the canonical encoding of another message', () => {
-    fc.assert(
+  it('that was modified is either refused or is the canonical encoding of another message', async () => {
+    await fc.assert(
       fc.property(
         anyMessage,
         fc.nat(),

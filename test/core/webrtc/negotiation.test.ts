@@ -44,7 +44,7 @@ class Peer {
     const untilMs = this.nowMs + ms
     const effects: NegotiationEffect[] = []
 
-    for (let atMs = this.machine.wakeAtMs; atMs !== undefined && atMs <= untilMs; ) {
+    for (let atMs = this.machine.wakeAtMs; atMs !== undefined && atMs <= untilMs;) {
       this.nowMs = Math.max(this.nowMs, atMs)
       effects.push(...this.machine.receive({ kind: 'wake' }, this.nowMs))
       atMs = this.machine.wakeAtMs

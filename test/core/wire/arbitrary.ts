@@ -1,7 +1,7 @@
 // Random frames, with one generator for each kind in the registry. Adding a kind without a
 // generator is a compile error.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   FRAME,
   type FrameKind,

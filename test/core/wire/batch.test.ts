@@ -1,7 +1,7 @@
 // Tests batching. Frames are unpacked in the order in which they were packed, and use as few
 // messages as the limits allow.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import {
@@ -36,8 +36,8 @@ const sizes = fc.oneof(
 const frameLists = fc.array(sizes, { maxLength: 150 }).map((list) => list.map(sized))
 
 describe('packing frames into messages', () => {
-  it('preserves the frames and their order', () => {
-    fc.assert(
+  it('preserves the frames and their order', async () => {
+    await fc.assert(
       fc.property(frameLists, (frames) => {
         const out = packMessages(frames).flatMap((message) => splitFrames(message))
         expect(out.length).toBe(frames.length)
@@ -49,8 +49,8 @@ describe('packing frames into messages', () => {
     )
   })
 
-  it('keeps each message within its limits, and packs as many frames as fit', () => {
-    fc.assert(
+  it('keeps each message within its limits, and packs as many frames as fit', async () => {
+    await fc.assert(
       fc.property(frameLists, (frames) => {
         const messages = packMessages(frames)
         const bytesOf = (list: readonly Uint8Array[]) =>

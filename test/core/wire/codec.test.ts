@@ -1,7 +1,7 @@
 // Tests that every frame in the registry round-trips and has only one encoding, and that all other
 // input throws a WireError.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
 import { FRAME, type FrameKind } from '../../../protocol/core/wire/frame-registry.ts'
@@ -70,15 +70,15 @@ const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
 describe.each(KINDS)('%s', (kind) => {
   const frames = FRAMES[kind] as fc.Arbitrary<Frame>
 
-  it('a frame decodes to what was encoded', () => {
-    fc.assert(
+  it('a frame decodes to what was encoded', async () => {
+    await fc.assert(
       fc.property(frames, (frame) => {
         expect(decode(encode(frame))).toEqual(frame)
       }),
     )
   })
 
-  it('a truncated frame is refused, or is another valid frame', () => {
+  it('a truncated frame is refused, or is another valid frame', async () => {
     const least = SIZES[kind] ?? LEAST_SIZES[kind]
     if (least === undefined) {
       throw new Error(`add the size of a ${kind} frame to SIZES or LEAST_SIZES`)
@@ -96,10 +96,10 @@ describe.each(KINDS)('%s', (kind) => {
       }
     }
 
-    fc.assert(fc.property(frames, cutAnywhere), { numRuns: cases(50) })
+    await fc.assert(fc.property(frames, cutAnywhere), { numRuns: cases(50) })
   })
 
-  it('an extended frame is refused, or is another valid frame', () => {
+  it('an extended frame is refused, or is another valid frame', async () => {
     const goOn = (frame: Frame, more: Uint8Array) => {
       const longer = Uint8Array.from([...encode(frame), ...more])
       if (SIZES[kind] !== undefined) {
@@ -111,17 +111,17 @@ describe.each(KINDS)('%s', (kind) => {
       }
     }
 
-    fc.assert(fc.property(frames, fc.uint8Array({ minLength: 1, maxLength: 60 }), goOn))
+    await fc.assert(fc.property(frames, fc.uint8Array({ minLength: 1, maxLength: 60 }), goOn))
   })
 
-  it('a changed frame is refused, or is another valid frame', () => {
+  it('a changed frame is refused, or is another valid frame', async () => {
     const perturb = (frame: Frame, at: number, by: number) => {
       const bytes = encode(frame)
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ by
       expectRefusedOrCanonical(bytes)
     }
 
-    fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), {
+    await fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), {
       numRuns: cases(300),
     })
   })
@@ -179,8 +179,8 @@ describe('length fields', () => {
 })
 
 describe('decode', () => {
-  it('throws only a WireError, for any bytes', () => {
-    fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: cases(5_000) })
+  it('throws only a WireError, for any bytes', async () => {
+    await fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: cases(5_000) })
   })
 
   it('refuses each type that is not in the registry', () => {
@@ -198,8 +198,8 @@ describe('decode', () => {
     expect(frame.kind === 'relay' && frame.payload.buffer).toBe(bytes.buffer)
   })
 
-  it('throws for exactly those inputs for which tryDecode returns undefined', () => {
-    fc.assert(
+  it('throws for exactly those inputs for which tryDecode returns undefined', async () => {
+    await fc.assert(
       fc.property(fc.oneof(frameLike, anyFrame.map(encode)), (bytes) => {
         const frame = read(bytes)
         expect(tryDecode(bytes)).toEqual(typeof frame === 'string' ? undefined : frame)

@@ -2,7 +2,7 @@
 // and must neither read outside its input nor modify it. test/fuzz/ applies the same checks to all
 // decoders, with inputs that coverage guides.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor } from '../../../protocol/core/base/formats/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
@@ -39,7 +39,7 @@ describe.each([
 ] as const)('%s', (_, read, inputs) => {
   it('ignores the surrounding bytes, and does not modify its input', async () => {
     await fc.assert(
-      fc.asyncProperty(inputs, async (given) => void (await checkDecoder(read, given))),
+      fc.property(inputs, async (given) => void (await checkDecoder(read, given))),
       { numRuns: cases(400) },
     )
   })
@@ -48,8 +48,8 @@ describe.each([
 describe('headers from a client', () => {
   const letters = fc.string({ unit: fc.constantFrom(...'AZaz09-_+/=,. \u00e9'), maxLength: 80 })
 
-  it('base64url has only one valid encoding of each value', () => {
-    fc.assert(
+  it('base64url has only one valid encoding of each value', async () => {
+    await fc.assert(
       fc.property(fc.oneof(letters, fc.string({ unit: 'binary' })), (text) => {
         const read = fromBase64url(text)
         if (read !== undefined) {
@@ -60,8 +60,8 @@ describe('headers from a client', () => {
     )
   })
 
-  it('base64url matches Node’s implementation', () => {
-    fc.assert(
+  it('base64url matches Node’s implementation', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (given) => {
         const text = toBase64url(given)
         expect(text).toBe(Buffer.from(given).toString('base64url'))
@@ -70,12 +70,12 @@ describe('headers from a client', () => {
     )
   })
 
-  it('a subprotocol header parses to a join or to undefined, and never throws', () => {
+  it('a subprotocol header parses to a join or to undefined, and never throws', async () => {
     const frames = fc
       .oneof(anyFrame.map(encode), frameLike)
       .map((frame) => JOIN_SUBPROTOCOL_PREFIX + toBase64url(frame))
     const parts = fc.array(fc.oneof(letters, frames, fc.constant(SUBPROTOCOL)), { maxLength: 4 })
-    fc.assert(
+    await fc.assert(
       fc.property(parts, (offered) => {
         const header = offered.join(', ')
         const join = offeredJoin(header)

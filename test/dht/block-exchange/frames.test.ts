@@ -1,7 +1,7 @@
 // Tests the encoding of block exchange frames, reading them from chunks of any size, and rejecting
 // malformed ones.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   BLOCK_BYTES_MAX,
@@ -31,7 +31,7 @@ describe('block frames', () => {
     expect(hex(encodeMissing())).toBe('03')
   })
 
-  it('can be read from chunks of any size', () => {
+  it('can be read from chunks of any size', async () => {
     const wants = [1, 2, 3].map(
       (n) => ({ code: n === 2 ? BLAKE3 : SHA2_256, digest: digest(n) }) as const,
     )
@@ -49,7 +49,7 @@ describe('block frames', () => {
       ),
     )
 
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.nat(1_000), { maxLength: 12 }), (cuts) => {
         const [reader, answers] = [createWantReader(), createAnswerReader()]
         expect(pieces(wanted, cuts).flatMap((piece) => [reader(piece)].flat())).toEqual(wants)

@@ -1,7 +1,7 @@
 // Tests the scheduling of downloads with simulated peers that are slow, disconnect, lack blocks or
 // send corrupt data. Every block must arrive as long as one peer has it.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   EXCHANGE_OVERDUE_MS,
@@ -286,8 +286,8 @@ const deed = fc.record({
 })
 
 describe('block exchange with random peers', () => {
-  it('delivers every block exactly once as long as one honest peer has it', () => {
-    fc.assert(
+  it('delivers every block exactly once as long as one honest peer has it', async () => {
+    await fc.assert(
       fc.property(
         fc.array(deed, { maxLength: 80 }),
         fc.integer({ min: 1, max: 40 }),

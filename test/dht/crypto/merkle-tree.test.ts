@@ -3,7 +3,7 @@
 // in the tree.
 
 import { createHash } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { buildMerkleTree, isInTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import { hex } from '../../core/crypto/golden.ts'
@@ -175,8 +175,8 @@ describe('an attacker who forges Merkle proofs', () => {
   })
 })
 
-it('matches RFC 6962 for any number of keys', () => {
-  fc.assert(
+it('matches RFC 6962 for any number of keys', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 70 }), fc.nat(), (count, place) => {
       const keys = keysOf(count, `${place}`)
       const [tree, index] = [buildMerkleTree(keys), place % count]

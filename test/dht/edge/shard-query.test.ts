@@ -1,7 +1,7 @@
 // Tests queries against shards that split and fail, with an empty or outdated cache of the shard
 // tree.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   compareDistance,
@@ -115,8 +115,8 @@ function grow(trie: Trie, splits: readonly number[]): void {
 }
 
 describe('shard query', () => {
-  it('reaches the right leaf even with an outdated cache', () => {
-    fc.assert(
+  it('reaches the right leaf even with an outdated cache', async () => {
+    await fc.assert(
       fc.property(
         anySplits,
         anySplits,
@@ -192,8 +192,8 @@ describe('shard query', () => {
     expect(inquiry.answers()).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 1_000 }])
   })
 
-  it('searches other shards for the nearest peers if the first shard has too few', () => {
-    fc.assert(
+  it('searches other shards for the nearest peers if the first shard has too few', async () => {
+    await fc.assert(
       fc.property(
         anySplits,
         fc.uniqueArray(anyKey, { selector: leadingBits, maxLength: 60 }),

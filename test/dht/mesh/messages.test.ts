@@ -2,7 +2,7 @@
 // one valid encoding.
 
 import { readFileSync } from 'node:fs'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   encodeMesh,
@@ -113,16 +113,16 @@ describe('README of the mesh', () => {
 })
 
 describe('mesh message', () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(anyMessage, (message) => {
         expect(tryDecodeMesh(encodeMesh(message))).toEqual(message)
       }),
     )
   })
 
-  it('is either rejected or read as another valid message when altered or truncated', () => {
-    fc.assert(
+  it('is either rejected or read as another valid message when altered or truncated', async () => {
+    await fc.assert(
       fc.property(
         anyMessage,
         fc.nat(),

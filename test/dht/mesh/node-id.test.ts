@@ -1,7 +1,7 @@
 // Tests mesh node ids, which need a proof of work and are valid only for one peer and for a limited
 // time.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
@@ -120,7 +120,7 @@ describe('node id', () => {
 
   it('rejects a random nonce', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.uint8Array({ maxLength: 8 }), async (proofOfWork) => {
+      fc.property(fc.uint8Array({ maxLength: 8 }), async (proofOfWork) => {
         expect(await placed(ANN, { era: ERA, proofOfWork }, NOW, 32)).toBeUndefined()
       }),
       { numRuns: cases(200) },

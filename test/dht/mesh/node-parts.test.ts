@@ -1,7 +1,7 @@
 // Unit tests for the parts of a mesh node: distance, routing table, record store, timeouts and
 // republishing.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
 import { MESH_PROVIDERS_MAX } from '../../../protocol/dht/mesh/limits.ts'
@@ -59,8 +59,8 @@ function item(over: Partial<VerifiedItem> = {}): VerifiedItem {
 }
 
 describe('distance', () => {
-  it('is the XOR of two ids', () => {
-    fc.assert(
+  it('is the XOR of two ids', async () => {
+    await fc.assert(
       fc.property(place, place, place, (a, b, key) => {
         expect(compareDistance(a, b, key) < 0).toBe(distance(a, key) < distance(b, key))
         expect([a, b].sort(byDistance(key))[0]).toEqual(
@@ -70,13 +70,13 @@ describe('distance', () => {
     )
   })
 
-  it('puts an id in the bucket given by the number of shared leading bits', () => {
+  it('puts an id in the bucket given by the number of shared leading bits', async () => {
     for (const bits of [0, 1, 7, 8, 15, 16, 100, 255]) {
       expect(sharedBits(ORIGIN, sharing(bits))).toBe(bits)
     }
 
     expect(sharedBits(ORIGIN, ORIGIN.slice())).toBe(256)
-    fc.assert(
+    await fc.assert(
       fc.property(place, place, (a, b) => {
         const far = distance(a, b)
         expect(sharedBits(a, b)).toBe(far === 0n ? 256 : 256 - far.toString(2).length)
@@ -172,8 +172,8 @@ describe('routing table', () => {
 })
 
 describe('record store', () => {
-  it('stores the newer of two record versions, whichever arrives first', () => {
-    fc.assert(
+  it('stores the newer of two record versions, whichever arrives first', async () => {
+    await fc.assert(
       fc.property(fc.bigInt(1n, 3n), fc.bigInt(1n, 3n), place, place, (one, other, a, b) => {
         const records = [
           item({ sequence: one, digest: a }),

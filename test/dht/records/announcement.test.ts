@@ -1,7 +1,7 @@
 // Tests the encoding of a peer's announcement, the limits of each field, and the handling of
 // unknown fields.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import {
@@ -28,7 +28,7 @@ describe('announcement', () => {
     )
   })
 
-  it('survives a round trip', () => {
+  it('survives a round trip', async () => {
     const letters = (pattern: RegExp) => fc.array(fc.stringMatching(pattern), { maxLength: 4 })
     const announcements = fc.record(
       {
@@ -52,7 +52,7 @@ describe('announcement', () => {
       },
     )
 
-    fc.assert(
+    await fc.assert(
       fc.property(announcements, (announcement) => {
         expect(tryDecodeAnnouncement(encodeAnnouncement(announcement))).toEqual(announcement)
       }),
@@ -138,7 +138,7 @@ describe('announcement', () => {
     expect(() => encodeAnnouncement({ ...FULL, region: 'no letter' })).toThrow(RangeError)
   })
 
-  it('rejects anything but a JSON object', () => {
+  it('rejects anything but a JSON object', async () => {
     for (const text of [
       '',
       '[]',
@@ -154,14 +154,14 @@ describe('announcement', () => {
     }
 
     expect(tryDecodeAnnouncement(Uint8Array.of(0x7b, 0xff, 0x7d))).toBeUndefined()
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 50 }),
         (bytes) => tryDecodeAnnouncement(bytes) === undefined,
       ),
     )
 
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.jsonValue(),
         (json) => tryDecodeAnnouncement(utf8(JSON.stringify(json))) === undefined,

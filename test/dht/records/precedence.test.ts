@@ -1,7 +1,7 @@
 // Tests which of two records for the same key takes precedence, and that the result does not depend
 // on their order.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { compareBytes } from '../../../protocol/dht/key-space.ts'
 import { compareRecords } from '../../../protocol/dht/records/precedence.ts'
@@ -43,9 +43,9 @@ describe('compareRecords()', () => {
     expect(compareRecords(value, { ...value, ttlSeconds: 90, bytes: filled(9, 1) })).toBe(0)
   })
 
-  it('picks the same winner in any order', () => {
+  it('picks the same winner in any order', async () => {
     const any = fc.record({ sequence: fc.bigInt({ min: 0n, max: 3n }), byte: fc.nat({ max: 3 }) })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(any, { minLength: 1, maxLength: 6 }), (all) => {
         const records = all.map(({ sequence, byte }) => record(sequence, byte))
         const best = (list: readonly SignedRecord[]) =>

@@ -1,7 +1,7 @@
 // Tests the binary formats of DHT records with golden bytes, round trips and random input. Every
 // record has exactly one valid encoding.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../../protocol/dht/records/layout.ts'
@@ -189,17 +189,17 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     return written !== undefined
   }
 
-  it('re-encodes to the same bytes after decoding', () => {
-    fc.assert(
+  it('re-encodes to the same bytes after decoding', async () => {
+    await fc.assert(
       fc.property(bytes, (whole) => expectRefusedOrCanonical(whole)),
       { numRuns: cases(200) },
     )
   })
 
-  it('is either rejected or read as another valid record when truncated, extended or altered', () => {
+  it('is either rejected or read as another valid record when truncated, extended or altered', async () => {
     const flip = fc.integer({ min: 1, max: 255 })
     const early = fc.nat({ max: 80 })
-    fc.assert(
+    await fc.assert(
       fc.property(bytes, fc.nat(), few, early, flip, (whole, cut, more, at, by) => {
         expectRefusedOrCanonical(whole.subarray(0, cut % whole.length))
         expectRefusedOrCanonical(Uint8Array.from([...whole, ...more]))
@@ -211,8 +211,8 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     )
   })
 
-  it('is rejected without its last byte, unless its last field has a variable length', () => {
-    fc.assert(
+  it('is rejected without its last byte, unless its last field has a variable length', async () => {
+    await fc.assert(
       fc.property(bytes, (whole) => {
         const isOpen = whole[0] === 1 || whole[0] === 3
         return isOpen || again(whole.subarray(0, -1)) === undefined
@@ -221,8 +221,8 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     )
   })
 
-  it('is either rejected or read as a valid record when random bytes follow a valid prefix', () => {
-    fc.assert(
+  it('is either rejected or read as a valid record when random bytes follow a valid prefix', async () => {
+    await fc.assert(
       fc.property(
         bytes,
         fc.nat({ max: 60 }),

@@ -1,7 +1,7 @@
 // Checks the XOR nearest-key search against sorting all keys, with sparse and clustered keys and
 // with targets inside and outside the prefix. Also checks how many keys the search reads.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   compareBytes,
@@ -47,8 +47,8 @@ const key = fc
   .map(([seed, below]) => keyOf(seed, below))
 
 describe('nearest-key search', () => {
-  it('returns the same keys as a full sort', () => {
-    fc.assert(
+  it('returns the same keys as a full sort', async () => {
+    await fc.assert(
       fc.property(
         fc.array(key, { maxLength: 60 }),
         key,
@@ -80,8 +80,8 @@ describe('nearest-key search', () => {
 })
 
 describe('keyBelow()', () => {
-  it('combines the leading bits of one key with the remaining bits of another', () => {
-    fc.assert(
+  it('combines the leading bits of one key with the remaining bits of another', async () => {
+    await fc.assert(
       fc.property(key, key, fc.integer({ min: 0, max: 256 }), (a, b, bits) => {
         const mixed = keyWithPrefix(a, bits, b)
         expect(sharedBits(a, mixed)).toBeGreaterThanOrEqual(bits)

@@ -1,6 +1,6 @@
 // Property tests for shards. They work with any store.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect } from 'vitest'
 import { toMapKey } from '../../../protocol/core/base/formats/encoding.ts'
 import { hasPrefix } from '../../../protocol/dht/key-space.ts'
@@ -130,7 +130,7 @@ interface Terms {
 }
 
 /** Sends one request at a time. Every answer must equal the model's. */
-export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): void {
+export async function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): Promise<void> {
   const property = fc.property(
     fc.array(STEP, { minLength: 5, maxLength: 90 }),
     fc.integer({ min: 2, max: 6 }),
@@ -185,7 +185,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
     },
   )
 
-  fc.assert(property, { numRuns: runs, ...rest })
+  await fc.assert(property, { numRuns: runs, ...rest })
 }
 
 /** No shard may still count a request as waiting for its parent. */
@@ -275,7 +275,7 @@ const AT_ONCE = fc.oneof(
  * Writes and reads names while calls between shards arrive in any order and shards crash. A read
  * must return at least the highest acknowledged sequence number.
  */
-export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void {
+export async function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): Promise<void> {
   const property = fc.property(
     fc.array(AT_ONCE, { minLength: 10, maxLength: 120 }),
     fc.integer({ min: 2, max: 6 }),
@@ -308,7 +308,7 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
     },
   )
 
-  fc.assert(property, { numRuns: runs, ...rest })
+  await fc.assert(property, { numRuns: runs, ...rest })
 }
 
 function sequenceIn(answer: ShardAnswer | undefined): number {

@@ -2,7 +2,7 @@
 // encoding and decoding, and malformed bytes must be rejected.
 
 import { readFileSync } from 'node:fs'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   ANSWER_BYTES_MAX,
@@ -54,16 +54,16 @@ describe('protocol/experimental/peer-exchange/README.md', () => {
 })
 
 describe('a peer exchange frame', () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(anyFrame, (frame) => {
         expect(tryDecodePex(encodePex(frame))).toEqual(frame)
       }),
     )
   })
 
-  it('has exactly one valid encoding', () => {
-    fc.assert(
+  it('has exactly one valid encoding', async () => {
+    await fc.assert(
       fc.property(
         anyFrame,
         fc.nat(),

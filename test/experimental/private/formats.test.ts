@@ -1,7 +1,7 @@
 // Tests the wire formats of private routes with real cryptography. If a golden value changes, the
 // protocol has changed.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
@@ -200,12 +200,12 @@ it('decodes frames and addresses to what was encoded', () => {
   expect(tryDecodeAddress(encodeAddress(ada.address))).toEqual(ada.address)
 })
 
-it('either rejects arbitrary bytes, or decodes them to a frame or address that encodes to the same bytes', () => {
+it('either rejects arbitrary bytes, or decodes them to a frame or address that encodes to the same bytes', async () => {
   const length = fc.oneof(
     fc.nat(300),
     fc.constantFrom(3, 5, 17, 67, 99, 1_347, 1_348, 18_783, 18_784, 18_785),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(6), length, fc.uint8Array({ maxLength: 60 }), (type, length, start) => {
       const bytes = Buffer.concat([Uint8Array.of(type), start], length)
       const [frame, address] = [tryDecodeRouteFrame(bytes), tryDecodeAddress(bytes)]

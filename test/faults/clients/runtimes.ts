@@ -46,7 +46,7 @@ async function buildProgram(): Promise<string> {
     bundle: true,
     format: 'esm',
     platform: 'node',
-    target: 'node24',
+    target: 'node26',
     external: ['multicast-dns', '@silentbot1/nat-api'],
     alias: { 'node-datachannel': join(root, 'test/faults/clients/gated-datachannel.ts') },
     plugins: [cheapNodeIdsBundled],

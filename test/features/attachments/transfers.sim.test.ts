@@ -59,7 +59,7 @@ class SharedLink {
     this.#inFlight.add(request)
     this.inFlightMax = Math.max(this.inFlightMax, this.inFlightCount)
 
-    for (let bytes = 0; bytes < CHUNK_BYTES && !request.signal?.aborted; ) {
+    for (let bytes = 0; bytes < CHUNK_BYTES && !request.signal?.aborted;) {
       await new Promise<void>((resolve) => team.edge.realm.after(STEP_MS, resolve))
       bytes += (this.bytesPerSecond * STEP_MS) / SECOND / this.inFlightCount
     }

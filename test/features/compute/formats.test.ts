@@ -1,6 +1,6 @@
 // Tests compute's frames, its compression of values, and its vector arithmetic.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { readFrames, writeFrame } from '../../../client/features/compute/stream-frames.ts'
 import {
@@ -25,7 +25,7 @@ const vectors = fc.float32Array({
 })
 const lossy = fc.constantFrom('int8' as const, 'top' as const)
 
-it('splits a vector into decoded values and a residual that add up to the original', () => {
+it('splits a vector into decoded values and a residual that add up to the original', async () => {
   const property = fc.property(vectors, lossy, (vector, compress) => {
     const error = vector.slice()
     const decoded = decodeValues(
@@ -38,7 +38,7 @@ it('splits a vector into decoded values and a residual that add up to the origin
     return vector.every((value, i) => Math.abs(decoded[i]! + error[i]! - value) <= tolerance)
   })
 
-  fc.assert(property, { numRuns: cases(30) })
+  await fc.assert(property, { numRuns: cases(30) })
 })
 
 it('keeps the largest values with `top` compression, however far apart their positions are', () => {
@@ -56,8 +56,8 @@ it('does not let equal values crowd out a larger one with `top` compression', ()
   expect([...decodeValues(encoded, 4, 'top')!]).toEqual([1, 0, 127, 0])
 })
 
-it('either rejects arbitrary bytes or decodes them to finite values', () => {
-  fc.assert(
+it('either rejects arbitrary bytes or decodes them to finite values', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 8, maxLength: 8 }), lossy, (bytes, compress) =>
       (decodeValues(bytes, compress === 'top' ? 600 : 4, compress) ?? []).every(Number.isFinite),
     ),
@@ -76,8 +76,8 @@ it('sizes segments by uplink speed, but gives a peer that exaggerates its speed 
   expect(bounds(4e9, 5_000, 5_000, 5_000)[1]).toBeLessThanOrEqual(500)
 })
 
-it('either rejects arbitrary bytes, or decodes them to a frame that encodes to the same bytes', () => {
-  fc.assert(
+it('either rejects arbitrary bytes, or decodes them to a frame that encodes to the same bytes', async () => {
+  await fc.assert(
     fc.property(fc.nat(15), fc.array(fc.nat(2), { maxLength: 30 }), (kind, rest) => {
       const bytes = Uint8Array.of(kind, ...rest)
       const frame = tryDecodeFrame(bytes)

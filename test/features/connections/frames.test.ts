@@ -1,6 +1,6 @@
 // The wire format of connection frames, and the validation in `configure()`.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applySettings } from '../../../client/features/connections/connections.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
@@ -53,8 +53,8 @@ describe('the connection frame codec', () => {
     expect(tryDecodeFrame(encodeFrame({ kind: 'limit', isLive: false, kbps: 0 }))).toBeUndefined()
   })
 
-  it('accepts only the canonical encoding of a frame', () => {
-    fc.assert(
+  it('accepts only the canonical encoding of a frame', async () => {
+    await fc.assert(
       fc.property(
         fc.nat(8),
         fc.uint8Array({ max: 5, maxLength: 60, size: 'max' }),

@@ -1,6 +1,6 @@
 // Tests how a network's health, its history and its histogram of round-trip times are computed.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   computeHealth,
@@ -50,8 +50,8 @@ describe('health of a network', () => {
   })
 })
 
-it('estimates round-trip percentiles to within 20 %', () => {
-  fc.assert(
+it('estimates round-trip percentiles to within 20 %', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 3, max: 4_000 }), (ms) => {
       const metrics = {}
       for (const each of [0, ms, 9_000]) {

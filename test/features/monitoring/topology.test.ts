@@ -1,6 +1,6 @@
 // Checks that a network's topology lists each peer and link once, and stays within its size limits.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import {
@@ -56,9 +56,9 @@ describe('topology', () => {
     expect(findPeer(rooms.map(summaryOf), id(1), 0).rooms).toMatchObject([{ name: 'lobby' }])
   })
 
-  it('limits the number of peers, always samples the same ones, and lists only links between them', () => {
+  it('limits the number of peers, always samples the same ones, and lists only links between them', async () => {
     const numbers = fc.uniqueArray(fc.nat(500), { minLength: 1, maxLength: 60 })
-    fc.assert(
+    await fc.assert(
       fc.property(numbers, fc.integer({ min: 1, max: 40 }), (members, limit) => {
         const links: TestLink[] = members.slice(1).map((_, at) => [at, at + 1])
         const shown = topology([{ members, links }], limit)

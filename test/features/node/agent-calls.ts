@@ -31,7 +31,7 @@ function counter(bytes: number): (length: number) => void {
 }
 
 async function poll<Value>(read: () => Value, timeoutMs: number): Promise<Value> {
-  for (const endMs = performance.now() + timeoutMs; !read() && performance.now() < endMs; ) {
+  for (const endMs = performance.now() + timeoutMs; !read() && performance.now() < endMs;) {
     await sleep(10)
   }
 

@@ -1,6 +1,6 @@
 // Tests the TCP framing, address parsing and transport selection of Node peers.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { isOnLink, mayDial } from '../../../client/features/node/local-addresses.ts'
 import { findGateway } from '../../../client/features/node/port-mapping.ts'
@@ -16,7 +16,7 @@ import {
 import { FrameReader, frameHeader } from '../../../protocol/features/node/frames.ts'
 import { ADDRESSES_MAX } from '../../../protocol/features/node/limits.ts'
 
-it('reads the same frames wherever the stream is split', () => {
+it('reads the same frames wherever the stream is split', async () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 8 })
   const property = fc.property(payloads, fc.integer({ min: 1, max: 400 }), (all, size) => {
     const stream = Buffer.concat(
@@ -31,7 +31,7 @@ it('reads the same frames wherever the stream is split', () => {
     expect(read).toEqual(all.map((payload) => ({ kind: 'bulk', payload })))
   })
 
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 it('rejects an unknown frame kind or an excessive length as soon as it reads the header', () => {

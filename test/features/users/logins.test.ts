@@ -1,6 +1,6 @@
 // Tests the rules that decide which logins have ended, and who gets which identity secret.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { DAY_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import {
@@ -61,14 +61,14 @@ it('refuses a visit without a login time once any login has ended', () => {
   expect(admitVisit(withAllLoginsEnded(NO_LOGINS, 1), visit)).toBe('untracked')
 })
 
-it('never revives a login, and never gives the next secret to two logins', () => {
+it('never revives a login, and never gives the next secret to two logins', async () => {
   const kinds = ['log in', 'end', 'end all', 'begin', 'finish'] as const
   const steps = fc.array(fc.record({ kind: fc.constantFrom(...kinds), pick: fc.nat(3) }), {
     maxLength: 60,
     size: 'max',
   })
 
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (steps) => {
       let logins = NO_LOGINS
       let nowMs = 1

@@ -1,6 +1,6 @@
 // Tests the table of pinned keys against a directory that may say anything.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { type Pin, PinTable, UNVERIFIED_PINS_MAX } from '../../../protocol/features/users/pins.ts'
@@ -74,7 +74,7 @@ it('evicts neither a verified user nor one who is still being looked up', () => 
   expect(table.findByKey(key('key of idle'))).toBeUndefined()
 })
 
-it('keeps its own and verified keys, and gives no key to two users, whatever it is told', () => {
+it('keeps its own and verified keys, and gives no key to two users, whatever it is told', async () => {
   const users = ['ada', 'bob', 'carol', 'eve']
   const anyKey = fc.constantFrom('own', 'a', 'b', 'c', 'd')
   const step = fc.record({
@@ -84,7 +84,7 @@ it('keeps its own and verified keys, and gives no key to two users, whatever it 
     previousIds: fc.array(anyKey, { maxLength: 2 }),
   })
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 40 }), (steps) => {
       const table = newTable()
       const verified = new Map([['ada', 'own']])

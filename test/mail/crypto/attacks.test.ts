@@ -1,7 +1,7 @@
 // Tests attacks by an edge on the envelopes that it stores. Each attack would succeed without the
 // check under test. Also checks that no input makes decryption throw.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
@@ -302,7 +302,7 @@ describe('envelope decryption', () => {
     )
 
     await fc.assert(
-      fc.asyncProperty(any, async (bytes) => {
+      fc.property(any, async (bytes) => {
         expect((await bob.opens(bytes)).kind).toBe('drop')
         expect(unpackSessionRecord(bytes)).toBeUndefined()
       }),

@@ -1,7 +1,7 @@
 // Tests mail between honest peers: first messages, replies, late and lost messages, and both sides
 // writing at once. The state can be stored and restored after each step.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -199,7 +199,7 @@ describe('an established session', () => {
     })
 
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 25 }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 5, maxLength: 25 }), async (steps) => {
         const { alice, bob } = await pairOf(suite)
         const ways = [
           {

@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import {
@@ -393,7 +393,7 @@ describe('prekey verification', () => {
       )
 
     await fc.assert(
-      fc.asyncProperty(fc.oneof(fc.uint8Array({ maxLength: 8_000 }), near), async (bytes) => {
+      fc.property(fc.oneof(fc.uint8Array({ maxLength: 8_000 }), near), async (bytes) => {
         const [atEdge, drawn] = await judged(bytes)
         const same = Buffer.compare(bytes, bob.publication) === 0
         if (!same) {

@@ -60,7 +60,7 @@ export class Thief {
     const learned = new Set<string>()
     const knows = (secret: string) => learned.has(secret) || stored.includes(secret)
 
-    for (let before = -1; before < learned.size; ) {
+    for (let before = -1; before < learned.size;) {
       before = learned.size
       for (const { inputs, output } of this.#derivations) {
         if (inputs.every(knows)) {

@@ -1,7 +1,7 @@
 // Tests the mailbox client against the real mailbox while the connection, the edge and the store
 // fail. Each stored envelope must be delivered once, and deleted after it is acknowledged.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
@@ -109,8 +109,8 @@ function heal(world: World): void {
 }
 
 describe('mailbox client with a real mailbox', () => {
-  it('delivers each stored envelope exactly once under random failures', () => {
-    fc.assert(
+  it('delivers each stored envelope exactly once under random failures', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), fc.nat(999), (steps, jitter) => {
         const world = new World(() => jitter / 1_000)
         for (const each of steps) {

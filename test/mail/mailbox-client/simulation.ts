@@ -30,13 +30,9 @@ export const WINDOW = { envelopes: 3, bytes: 20_000 }
 const TTL_MS = 30 * 86_400_000
 
 type ToClient =
-  | { readonly bytes: Uint8Array }
-  | { readonly text: string }
-  | { readonly code: number }
+  { readonly bytes: Uint8Array } | { readonly text: string } | { readonly code: number }
 type ToMailbox =
-  | { readonly hello: HelloFrame }
-  | { readonly bytes: Uint8Array }
-  | { readonly gone: true }
+  { readonly hello: HelloFrame } | { readonly bytes: Uint8Array } | { readonly gone: true }
 
 interface Connection {
   readonly socket: number

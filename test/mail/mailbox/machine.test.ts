@@ -195,7 +195,7 @@ describe('a mailbox that is read in pages', () => {
     const pages: unknown[] = []
     let cursor: Uint8Array | undefined
 
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const page = box.machine.page(cursor, 2, box.nowMs)
       if (page === undefined) {
         throw new Error('the mailbox rejected its own cursor')

@@ -1,7 +1,7 @@
 // A mailbox delivers envelopes by weighted priority, and in arrival order within a priority. No
 // priority starves, whether envelopes are pushed or read in pages.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   PRIORITIES,
@@ -149,8 +149,8 @@ describe('a mailbox under random events', () => {
   )
   const steps = fc.array(step, { maxLength: 120, size: 'max' })
 
-  it('delivers in the same order as a priority queue', () => {
-    fc.assert(
+  it('delivers in the same order as a priority queue', async () => {
+    await fc.assert(
       fc.property(steps, fc.integer({ min: 1, max: 4 }), (steps, window) => {
         const box = new TestMailbox(NO_RATE_LIMITS)
         const queue = new PriorityQueue<{ priority: Priority; n: number }>()
@@ -177,8 +177,8 @@ describe('a mailbox under random events', () => {
     )
   })
 
-  it('sends envelopes of the same priority in order of arrival', () => {
-    fc.assert(
+  it('sends envelopes of the same priority in order of arrival', async () => {
+    await fc.assert(
       fc.property(steps, (steps) => {
         const box = new TestMailbox(NO_RATE_LIMITS)
         const last: Partial<Record<Priority, number>> = {}

@@ -2,7 +2,7 @@
 // acknowledges, disconnects and returns with any earlier cursor; the object hibernates and
 // restarts; and the store fails. No confirmed envelope may be skipped or lost.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { cases } from '../../support/cases.ts'
@@ -312,21 +312,21 @@ function dispatch(steps: readonly Step[]): Scenario {
 }
 
 describe('a mailbox under random events', () => {
-  it('delivers every stored envelope to the owner unless it expires (invariants 1 to 4)', () => {
-    fc.assert(
+  it('delivers every stored envelope to the owner unless it expires (invariants 1 to 4)', async () => {
+    await fc.assert(
       fc.property(script(HEALTHY_STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: cases(300) },
     )
   })
 
-  it('maintains its invariants when the store fails at random (invariant 5)', () => {
-    fc.assert(
+  it('maintains its invariants when the store fails at random (invariant 5)', async () => {
+    await fc.assert(
       fc.property(script(STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: cases(300) },
     )
   })
 
-  it("behaves the same from the owner's point of view, no matter when it hibernates", () => {
+  it("behaves the same from the owner's point of view, no matter when it hibernates", async () => {
     const steps = script({
       put: STEPS.put,
       ack: STEPS.ack,
@@ -334,7 +334,7 @@ describe('a mailbox under random events', () => {
       disconnect: STEPS.disconnect,
     })
 
-    fc.assert(
+    await fc.assert(
       fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, hibernate) => {
         const [awake, sleepy] = [new Scenario(), new Scenario()]
         for (const each of [awake, sleepy]) {
@@ -360,10 +360,10 @@ describe('a mailbox under random events', () => {
     )
   })
 
-  it('returns each envelope in exactly one page while others are added and deleted', () => {
+  it('returns each envelope in exactly one page while others are added and deleted', async () => {
     const envelopes = fc.array(priority, { minLength: 1, maxLength: 30 })
     const between = fc.array(fc.oneof(priority, fc.constant('take')), { maxLength: 30 })
-    fc.assert(
+    await fc.assert(
       fc.property(
         envelopes,
         between,

@@ -1,7 +1,7 @@
 // Tests a mailbox's storage quota and rate limits. When one sender floods the mailbox, other
 // senders still get through and stored envelopes are not evicted.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { MAILBOX_SHARES, Usage } from '../../../protocol/mail/mailbox/put-limits.ts'
@@ -100,7 +100,7 @@ describe('mailbox quota', () => {
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
   })
 
-  it('is never exceeded, either in total or for any priority, whatever the order of puts', () => {
+  it('is never exceeded, either in total or for any priority, whatever the order of puts', async () => {
     const stored = fc.record({
       priority: fc.constantFrom(...PRIORITIES),
       sender: fc.constantFrom('contact', 'stranger'),
@@ -108,7 +108,7 @@ describe('mailbox quota', () => {
     })
 
     const config = { ...DEFAULT_MAILBOX_CONFIG, envelopesMax: 20, bytesMax: 1_600 }
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(stored, { maxLength: 80, size: 'max' }), (envelopes) => {
         const usage = new Usage()
         const kept: typeof envelopes = []

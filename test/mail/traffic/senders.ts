@@ -14,9 +14,7 @@ import { sleep, type Transport } from './transport.ts'
  * response was lost.
  */
 type Answer =
-  | { readonly known: boolean }
-  | { readonly againInMs: number }
-  | { readonly refused: string }
+  { readonly known: boolean } | { readonly againInMs: number } | { readonly refused: string }
 
 interface PutTransport {
   put(owner: MailOwner, request: PutRequest): Promise<Answer>

@@ -2,7 +2,7 @@
 // shows, and any other bytes cause a WireError.
 
 import { readFileSync } from 'node:fs'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/containers/priority-queue.ts'
 import { WireError } from '../../../protocol/core/base/formats/bytes.ts'
@@ -106,15 +106,15 @@ function expectRefusedOrCanonical(bytes: Uint8Array): void {
 describe.each(KINDS)('mail frame: %s', (kind) => {
   const frames = framesOf(kind)
 
-  it('decodes to what was encoded', () => {
-    fc.assert(
+  it('decodes to what was encoded', async () => {
+    await fc.assert(
       fc.property(frames, (frame) => {
         expect(decodeMail(encodeMail(frame))).toEqual(frame)
       }),
     )
   })
 
-  it('is either rejected or decoded as another valid frame when truncated, extended or altered', () => {
+  it('is either rejected or decoded as another valid frame when truncated, extended or altered', async () => {
     const spoil = (frame: MailFrame, cut: number, more: Uint8Array, at: number, by: number) => {
       const whole = encodeMail(frame)
       expectRefusedOrCanonical(whole.subarray(0, cut % whole.length))
@@ -125,13 +125,15 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
     }
 
     const flip = fc.integer({ min: 1, max: 255 })
-    fc.assert(fc.property(frames, fc.nat(), rest, fc.nat(), flip, spoil), { numRuns: cases(300) })
+    await fc.assert(fc.property(frames, fc.nat(), rest, fc.nat(), flip, spoil), {
+      numRuns: cases(300),
+    })
   })
 })
 
 const EXACT: Partial<Record<MailFrameKind, number>> = { prekeysLeft: 3 }
-it.each(Object.entries(EXACT))('a %s frame has exactly %i bytes', (kind, size) => {
-  fc.assert(
+it.each(Object.entries(EXACT))('a %s frame has exactly %i bytes', async (kind, size) => {
+  await fc.assert(
     fc.property(framesOf(kind as MailFrameKind), (frame) => {
       const whole = encodeMail(frame)
       expect(whole.length).toBe(size)
@@ -154,8 +156,8 @@ it('an ack frame is rejected if it has too many ids', () => {
 })
 
 describe('decodeMail()', () => {
-  it('never throws anything but a WireError, whatever the input', () => {
-    fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: cases(5_000) })
+  it('never throws anything but a WireError, whatever the input', async () => {
+    await fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: cases(5_000) })
   })
 
   it('refuses unknown types and empty input', () => {
@@ -169,15 +171,17 @@ describe('decodeMail()', () => {
     expect(read(new Uint8Array(0))).toBe('truncated')
   })
 
-  it('returns envelopes as views of the input, without copying', () => {
-    const frame = fc.sample(framesOf('envelope'), 1)[0] as MailFrame
+  it('returns envelopes as views of the input, without copying', async () => {
+    const frame = (await fc.sample(framesOf('envelope'), { numRuns: 1 }))[0] as MailFrame
     const bytes = encodeMail(frame)
     const back = decodeMail(bytes)
     expect(back.kind === 'envelope' && back.envelope.buffer).toBe(bytes.buffer)
   })
 
-  it('refuses unknown priorities', () => {
-    const frame = encodeMail(fc.sample(framesOf('envelope'), 1)[0] as MailFrame)
+  it('refuses unknown priorities', async () => {
+    const frame = encodeMail(
+      (await fc.sample(framesOf('envelope'), { numRuns: 1 }))[0] as MailFrame,
+    )
     expect(read(frame.fill(4, 17, 18))).toBe('bad-value')
   })
 })
@@ -185,8 +189,8 @@ describe('decodeMail()', () => {
 describe('a put request over HTTP', () => {
   const requests = fc.record(request, { noNullPrototype: true })
 
-  it('decodes to what was encoded', () => {
-    fc.assert(
+  it('decodes to what was encoded', async () => {
+    await fc.assert(
       fc.property(requests, (request) => {
         const body = encodePutRequest(request)
         expect(tryDecodePutRequest(body)).toEqual(request)
@@ -194,8 +198,8 @@ describe('a put request over HTTP', () => {
     )
   })
 
-  it('is rejected unless it is canonically encoded', () => {
-    fc.assert(
+  it('is rejected unless it is canonically encoded', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 160 }), u8, u8, (bytes, priority, kind) => {
         const likely = Uint8Array.from([priority % 5, 0, 0, 0, 1, kind % 3, ...bytes])
         for (const each of [bytes, likely]) {
@@ -233,6 +237,6 @@ describe('the mailbox README', () => {
   })
 })
 
-it('every mail frame has exactly one encoding', () => {
-  fc.assert(fc.property(anyFrame, (frame) => expectRefusedOrCanonical(encodeMail(frame))))
+it('every mail frame has exactly one encoding', async () => {
+  await fc.assert(fc.property(anyFrame, (frame) => expectRefusedOrCanonical(encodeMail(frame))))
 })

@@ -1,4 +1,4 @@
-// Tests what the packed `waypost init` writes, with stand-ins for the machine's Node and package
+// Tests what the packed `waypost init` writes, with stand-ins for the machine's package
 // managers, and that plain npm can resolve the result. The tests in test/apps run such apps.
 
 import { chmodSync, existsSync, readdirSync, writeFileSync } from 'node:fs'
@@ -14,7 +14,7 @@ beforeAll(async () => {
   project.write('package.json', '{}')
   await project.run(`npm install --omit=optional "${inject('packed').tarball}"`)
 
-  const standIns = { node: '$NODE_VERSION', npm: 'ran npm', pnpm: 'ran pnpm' }
+  const standIns = { npm: 'ran npm', pnpm: 'ran pnpm' }
   for (const [name, output] of Object.entries(standIns)) {
     project.write(`bin/${name}`, `#!/bin/sh\necho ${output}\n`)
     chmodSync(join(project.folder, 'bin', name), 0o755)
@@ -22,9 +22,8 @@ beforeAll(async () => {
 }, INSTALLING.timeout)
 afterAll(() => stack.disposeAsync())
 
-function init(args: string, nodeVersion = 'v24.0.0'): Promise<string> {
-  const machine = `PATH="$PWD/bin" NODE_VERSION=${nodeVersion}`
-  return project.run(`${machine} "${process.execPath}" node_modules/.bin/waypost init ${args}`)
+function init(args: string): Promise<string> {
+  return project.run(`PATH="$PWD/bin" "${process.execPath}" node_modules/.bin/waypost init ${args}`)
 }
 
 const readJson = (path: string) => JSON.parse(project.read(path))
@@ -59,14 +58,6 @@ it.each(['main.ts', 'vite.config.js', 'wrangler.toml'])(
     expect(filesIn(`with-${file}`)).toEqual([file])
   },
 )
-
-it("adds Node only if the machine's is too old", async () => {
-  await Promise.all([init('old', 'v22.18.0'), init('recent', 'v22.19.0')])
-
-  const added = Object.keys(readJson('old/package.json').optionalDependencies)
-  expect(added).toEqual([expect.stringMatching(`^node-.+-${process.arch}$`)])
-  expect(readJson('recent/package.json')).not.toHaveProperty('optionalDependencies')
-})
 
 it('does not override the tools of a project that has chosen its own wrangler', async () => {
   project.write('chosen/package.json', JSON.stringify({ devDependencies: { wrangler: '4' } }))
@@ -138,8 +129,6 @@ it(
     }
     project.write('combined/package.json', JSON.stringify({ dependencies: combined }))
 
-    // npm chooses versions by the Node that it runs on, which here is the machine's own. It is on
-    // Node 20 that BlockNote's optional peers conflict unless the Next.js example lists `@y/y`.
     for (const folder of ['combined', 'nextjs']) {
       await project.run(`cd ${folder} && npm install --package-lock-only`)
 

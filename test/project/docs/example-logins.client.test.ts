@@ -50,7 +50,7 @@ async function loadApp(name: string, code: string): Promise<Hono> {
 
   // The mounted edge runs only in workerd, so we remove its lines.
   const contents = code
-    .replace(/^.*('waypost\/edge|app\.mount\().*$/gm, '')
+    .replace(/^.*('waypost\/edge|\bmount\().*$/gm, '')
     .replace("'waypost/server'", JSON.stringify(server))
     .replaceAll('createBackend(c.env)', `createBackend(c.env, { edge: '${edge.url}' })`)
 

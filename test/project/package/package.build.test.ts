@@ -24,7 +24,7 @@ const { peerDependencies, optionalDependencies } = readJson('package.json')
 const PEERS = Object.keys({ ...peerDependencies, ...optionalDependencies })
 
 /** Transitive dependencies that our code does not import: protobuf for UnixFS. */
-const BROUGHT = ['protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
+const BROUGHT = ['nanoid', 'protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
 
 function packageOf(specifier: string): string {
   return specifier

@@ -76,7 +76,7 @@ it.each([
   { own: ['/api/*'], merged: ['/api/*', '/edge', '/edge/*'] },
   { own: ['/*', '!/assets/*'], merged: ['/*', '!/assets/*'] },
 ])('turns a run_worker_first of $own into $merged', ({ own, merged }) => {
-  expect(withEdge({ assets: { run_worker_first: own } }).assets.run_worker_first).toEqual(merged)
+  expect(withEdge({ assets: { run_worker_first: own } }).assets?.run_worker_first).toEqual(merged)
 })
 
 it('binds the assets under another name if ASSETS is taken', () => {

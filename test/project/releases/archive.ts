@@ -24,9 +24,15 @@ export const readArchive = (version: string): Archive =>
 export const writeArchive = (version: string, archive: Archive) =>
   writeFileSync(pathOf(version), brotliCompressSync(JSON.stringify(archive)))
 
+/**
+ * workerd's schedule of alarms is left out. Its times are those of the real clock on the day of the
+ * recording, so it would wake objects before the test has moved the edge to the scenario's date.
+ */
+const isAlarmSchedule = (path: string) => basename(path).startsWith('metadata.sqlite')
+
 export function packFiles(folder: string): Archive['files'] {
-  const paths = globSync('**', { cwd: folder }).filter((path) =>
-    statSync(join(folder, path)).isFile(),
+  const paths = globSync('**', { cwd: folder }).filter(
+    (path) => statSync(join(folder, path)).isFile() && !isAlarmSchedule(path),
   )
   return Object.fromEntries(
     paths

@@ -2,8 +2,8 @@
 // architecture.test.ts tests the rules themselves. ARCHITECTURE.md explains the layers.
 
 import { posix } from 'node:path'
-import { type Node, SyntaxKind } from 'typescript/unstable/ast'
-import * as is from 'typescript/unstable/ast/is'
+import { type Node, SyntaxKind } from 'typescript/ast'
+import * as is from 'typescript/ast/is'
 import { CLIENT_STARTUP, featureOf, LAYERS, locate } from '../../../scripts/layout.ts'
 import { readJson } from '../../../scripts/repository/repository-files.ts'
 import {

@@ -56,8 +56,8 @@ function freshClone(programs: Record<string, string> = {}) {
 
 describe('the setup of a fresh clone', needs('Linux'), () => {
   it.each([
-    ["this machine's Node", { node: 'echo v24.100.0', micromamba: MICROMAMBA }, 'v24.100.0'],
-    ['from conda-forge', { node: 'echo v24.9.0', micromamba: MICROMAMBA }, FROM_CONDA],
+    ["this machine's Node", { node: 'echo v26.100.0', micromamba: MICROMAMBA }, 'v26.100.0'],
+    ['from conda-forge', { node: 'echo v26.9.0', micromamba: MICROMAMBA }, FROM_CONDA],
     ['from the npm package', {}, FROM_NPM],
     ['trying npm', { micromamba: `${MICROMAMBA}; exit 1` }, FROM_NPM],
   ])('says "%s", and is silent the next time', (message, programs, version) => {
@@ -71,10 +71,10 @@ describe('the setup of a fresh clone', needs('Linux'), () => {
   it("returns to the machine's Node once that has been updated", () => {
     const clone = freshClone()
     clone.setUp()
-    clone.install({ node: 'echo v26.0.0' })
+    clone.install({ node: 'echo v28.0.0' })
     clone.setUp()
 
-    expect(clone.nodeOfScripts()).toBe('v26.0.0')
+    expect(clone.nodeOfScripts()).toBe('v28.0.0')
   })
 
   it('repeats a download during which it was killed', () => {
@@ -97,6 +97,6 @@ describe('the setup of a fresh clone', needs('Linux'), () => {
 
   it('asks for a newer Node if npm has none for this platform', () => {
     const { status, stderr } = freshClone({ npm: 'exit 0' }).setUp()
-    expect([status, stderr]).toEqual([1, expect.stringContaining('Install Node 24')])
+    expect([status, stderr]).toEqual([1, expect.stringContaining('Install Node 26')])
   })
 })

@@ -2,7 +2,7 @@
 // network, the edge and the application. The `Scenario` helper throws if a peer arrives twice, if a
 // frame is sent too early or on a closed socket, or if the machine loops.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -173,8 +173,8 @@ function lives(steps: readonly Step[], random: number): Scenario {
 const chance = fc.constantFrom(0, 0.5, 0.999_999)
 
 describe('the room client', () => {
-  it('maintains its invariants under random events', () => {
-    fc.assert(
+  it('maintains its invariants under random events', async () => {
+    await fc.assert(
       fc.property(history, chance, (steps, random) => {
         const scenario = lives(steps, random)
         const members = [...scenario.machine.roster.members()]
@@ -186,8 +186,8 @@ describe('the room client', () => {
     )
   })
 
-  it('has the same roster as the room after the network recovers', () => {
-    fc.assert(
+  it('has the same roster as the room after the network recovers', async () => {
+    await fc.assert(
       fc.property(
         history,
         chance,
@@ -231,8 +231,8 @@ describe('the room client', () => {
     )
   })
 
-  it('ends exactly once when it leaves, with no members and no timers left', () => {
-    fc.assert(
+  it('ends exactly once when it leaves, with no members and no timers left', async () => {
+    await fc.assert(
       fc.property(history, chance, (steps, random) => {
         const scenario = lives(steps, random)
         scenario.dispatch({ kind: 'leave' }).dispatch({ kind: 'leave' })

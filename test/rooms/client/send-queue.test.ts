@@ -2,7 +2,7 @@
 // a real room machine. Also checks that urgent frames do not wait, that the queue is bounded, and
 // that the cost per frame does not grow with its length.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { BATCH_FRAMES_MAX, splitFrames } from '../../../protocol/core/wire/batch.ts'
@@ -79,7 +79,7 @@ const typesIn = (messages: readonly Uint8Array[]) => framesIn(messages).map((fra
 /** Returns all messages that are sent in the given period, each with its send time. */
 function drain(outgoing: SendQueue, members: number, fromMs: number, untilMs: number) {
   const left: { atMs: number; messages: Uint8Array[] }[] = []
-  for (let atMs = fromMs; atMs <= untilMs; ) {
+  for (let atMs = fromMs; atMs <= untilMs;) {
     const messages = outgoing.take(members, atMs)
     if (messages.length > 0) {
       left.push({ atMs, messages })
@@ -109,12 +109,12 @@ describe('the room’s rate limit', () => {
     afterMs: fc.constantFrom(0, 0, 5, 100, 1_000, 10_000),
   })
 
-  it('the send queue never exceeds the rate limit, even if the network delays messages for a second', () => {
-    fc.assert(
+  it('the send queue never exceeds the rate limit, even if the network delays messages for a second', async () => {
+    await fc.assert(
       fc.property(
         fc.array(push, { maxLength: 30, size: 'max' }),
         fc.constantFrom(1, 2, 50, 400),
-        fc.infiniteStream(fc.integer({ min: 0, max: 1_000 })),
+        fc.iterator(fc.integer({ min: 0, max: 1_000 })),
         (pushes, members, delays) => {
           const room = new Room(members)
           const outgoing = allowed()

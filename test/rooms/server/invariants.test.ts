@@ -2,7 +2,7 @@
 // joins, reloads, reconnects, all kinds of messages, invalid bytes, lost sockets, and waits. After
 // each step, the views of all members must match the room.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { RoomConfig } from '../../../protocol/rooms/server/config.ts'
@@ -84,8 +84,8 @@ function visible({ effects }: Room): string[] {
 }
 
 describe('under random sequences of actions', () => {
-  it('the room has one member per connection, and each member sees exactly the others (invariants 1 and 3)', () => {
-    fc.assert(
+  it('the room has one member per connection, and each member sees exactly the others (invariants 1 and 3)', async () => {
+    await fc.assert(
       fc.property(conversations, (steps) => {
         const conversation = having(steps, ({ room }) => {
           expectAgreement(room)
@@ -102,8 +102,8 @@ describe('under random sequences of actions', () => {
     )
   })
 
-  it('the room delivers a frame only to the session that has its address (invariant 2)', () => {
-    fc.assert(
+  it('the room delivers a frame only to the session that has its address (invariant 2)', async () => {
+    await fc.assert(
       fc.property(conversations, (steps) => {
         const { room, addresses } = having(steps, () => {})
         const present = room.present()
@@ -131,8 +131,8 @@ describe('under random sequences of actions', () => {
     )
   })
 
-  it('the room counts each message against the rate limit, and responds to each frame at most once (invariant 4)', () => {
-    fc.assert(
+  it('the room counts each message against the rate limit, and responds to each frame at most once (invariant 4)', async () => {
+    await fc.assert(
       fc.property(conversations, (steps) => {
         const conversation = new Conversation(new Room(TIGHT), 'person ')
         for (const next of steps) {
@@ -155,8 +155,8 @@ describe('under random sequences of actions', () => {
     )
   })
 
-  it('the room continues unchanged after an eviction between any two steps', () => {
-    fc.assert(
+  it('the room continues unchanged after an eviction between any two steps', async () => {
+    await fc.assert(
       fc.property(conversations, (steps) => {
         const [awake, evicted] = [new Room(TIGHT), new Room(TIGHT)]
         const conversationsOf = [new Conversation(awake, 'same'), new Conversation(evicted, 'same')]

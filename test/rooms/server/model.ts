@@ -1,7 +1,7 @@
 // Generates random sequences of actions in a room. The steps are plain values, which fast-check can
 // shrink and print. `Conversation` runs them.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { BATCH_FRAMES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'

@@ -2,7 +2,7 @@
 // in memory.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/formats/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/formats/encoding.ts'
@@ -134,7 +134,7 @@ describe('hibernation', () => {
   it('does not change what members observe in random conversations', {
     timeout: 180_000,
   }, async () => {
-    const conversations = fc.sample(fc.array(step, { minLength: 25, maxLength: 25 }), {
+    const conversations = await fc.sample(fc.array(step, { minLength: 25, maxLength: 25 }), {
       seed: 20_261_121,
       numRuns: 8,
     })

@@ -133,7 +133,7 @@ export async function hostileFrames(
       const socket = await openClient(wire, edge.port, [name, 'honest'])
 
       // Each socket stays within its burst limits, so that the edge reads every frame.
-      for (let budget = 1_500_000; budget > 0 && sent < frames; ) {
+      for (let budget = 1_500_000; budget > 0 && sent < frames;) {
         const frame = hostileFrame(samples, random)
         socket.send(frame)
         budget -= frame.length + 3_000

@@ -142,7 +142,7 @@ export class FlakyProxy {
     // data, because a TCP stream can end early but never has gaps.
     let isBroken = false
     const enqueue = this.#createDelayQueue()
-    from.on('data', (chunk) => {
+    from.on('data', (chunk: Buffer) => {
       if (isBroken || this.#lost.has(from)) {
         return
       }

@@ -25,7 +25,7 @@ export class RawSocket {
 
   private constructor(tcp: Socket) {
     this.#tcp = tcp
-    tcp.on('data', (chunk) => {
+    tcp.on('data', (chunk: Buffer) => {
       this.#received = Buffer.concat([this.#received, chunk])
       this.#parse()
       this.#wakeWaiter()

@@ -2,7 +2,8 @@
 // animation frames. Playwright prevents that in its own pages: it starts Chromium without
 // throttling, and makes every page believe that it has the focus.
 
-import { chromium, type Page } from 'playwright-core'
+import { once } from 'node:events'
+import { type ConnectOverCDPTransport, chromium, type Page } from 'playwright-core'
 import { onTestFinished } from 'vitest'
 import { freePort } from '../servers/local-edge.ts'
 import { launchOptions } from './browser.ts'
@@ -23,9 +24,28 @@ export async function openHideablePage(): Promise<Page> {
   })
   onTestFinished(() => browser.close())
 
-  // Only the default context of such a connection has no emulated focus (Playwright 1.65).
-  const connection = await chromium.connectOverCDP(`http://127.0.0.1:${port}`, { noDefaults: true })
+  const connection = await chromium.connectOverCDP(await connectWithoutFocusEmulation(port))
   return connection.contexts()[0]!.newPage()
+}
+
+/** Playwright 1.66 has no option against emulated focus, so we reverse its command on the way. */
+async function connectWithoutFocusEmulation(port: number): Promise<ConnectOverCDPTransport> {
+  const response = await fetch(`http://127.0.0.1:${port}/json/version`)
+  const socket = new WebSocket((await response.json()).webSocketDebuggerUrl)
+  await once(socket, 'open')
+
+  const transport: ConnectOverCDPTransport = {
+    send(command: { readonly method?: string }) {
+      const emulatesFocus = command.method === 'Emulation.setFocusEmulationEnabled'
+      const sent = emulatesFocus ? { ...command, params: { enabled: false } } : command
+      socket.send(JSON.stringify(sent))
+    },
+    close: () => socket.close(),
+  }
+  socket.onmessage = ({ data }) => transport.onmessage?.(JSON.parse(data))
+  socket.onclose = () => transport.onclose?.()
+
+  return transport
 }
 
 /** Minimizes the window of a page from `openHideablePage`, and waits until it is throttled. */

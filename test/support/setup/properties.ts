@@ -2,7 +2,7 @@
 // slow property is never cut short: it fails when the test times out.
 // The nightly workflow sets a new `PROPERTY_SEED` each time.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { cases } from '../cases.ts'
 
 fc.configureGlobal({ seed: Number(process.env.PROPERTY_SEED ?? 1), numRuns: cases(100) })

@@ -41,7 +41,7 @@ const PARTY_LIMITS: SocketLimits = {
   silenceMs: Number.POSITIVE_INFINITY,
 }
 
-type Frame = ArrayBuffer | ArrayBufferView | string
+type Frame = ArrayBuffer | ArrayBufferView | Blob | string
 
 /**
  * The parts of `Server` that are used here. The application brings its own version of partyserver,
@@ -80,7 +80,12 @@ const ENTRY_POINTS = [
 type PartyGuard = CompatSockets<never>
 
 const guards = new WeakMap<PartyObject, PartyGuard>()
-const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
+function frameLength(frame: Frame): number {
+  if (typeof frame === 'string') {
+    return frame.length
+  }
+  return frame instanceof Blob ? frame.size : frame.byteLength
+}
 
 /** Patches a class, so that each of its objects installs a guard before it touches a socket. */
 function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClass): void {

@@ -60,10 +60,12 @@ export function loadOlder<Post extends Item>(window: FeedWindow<Post>, pageSize:
 
 /** Reads backwards until the window shows `shownMin` posts, and spans `lengthMin` positions. */
 function* extend<Post extends Item>(
-  { posts, count, hasOlder }: FeedWindow<Post>,
+  window: FeedWindow<Post>,
   shownMin: number,
   lengthMin: number,
 ): Reading<Post> {
+  const { count } = window
+  let { posts, hasOlder } = window
   let skipped = 0
   let skippingPages = 0
 

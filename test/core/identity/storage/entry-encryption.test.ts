@@ -2,7 +2,7 @@
 // Node’s crypto, and modified entries must fail to decrypt.
 
 import { createDecipheriv, createHmac } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import {
@@ -44,7 +44,7 @@ describe('the storage location of a key', () => {
       .string({ unit: 'grapheme', minLength: 1, maxLength: 20 })
       .filter((text) => !text.endsWith('/'))
     await fc.assert(
-      fc.asyncProperty(key, key, async (a, b) => {
+      fc.property(key, key, async (a, b) => {
         expect((await one.hidePath(a)) === (await one.hidePath(b))).toBe(a === b)
         if (!/^[\d/]*$/.test(a)) {
           expect(await other.hidePath(a)).not.toBe(await one.hidePath(a))
@@ -57,7 +57,7 @@ describe('the storage location of a key', () => {
   it('preserves the order of numeric keys', async () => {
     const { hidePath } = await entryEncryption(keeping, KEY)
     await fc.assert(
-      fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
+      fc.property(fc.nat(), fc.nat(), async (a, b) => {
         expect((await hidePath(`log/${a}`)) < (await hidePath(`log/${b}`))).toBe(a < b)
       }),
       { numRuns: cases(100) },

@@ -2,7 +2,7 @@
 // use the admin routes.
 
 import { env } from 'cloudflare:workers'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { setSocketCaller } from '../../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../../protocol/core/base/formats/encoding.ts'
@@ -374,7 +374,7 @@ describe('admin routes', () => {
   it('POST /network/blacklist responds to random bodies with a documented error', () =>
     administered(() =>
       fc.assert(
-        fc.asyncProperty(fc.oneof(fc.json(), fc.string(), fc.base64String()), async (body) => {
+        fc.property(fc.oneof(fc.json(), fc.string(), fc.base64String()), async (body) => {
           const { status, body: answer } = await asAdmin('POST', '/network/blacklist', body)
           expect([400, 413]).toContain(status)
           expect(['malformed', 'too-large']).toContain(answer.error.code)

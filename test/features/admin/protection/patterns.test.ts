@@ -1,7 +1,7 @@
 // Tests the address lists and the attack detector.
 
 import { BlockList } from 'node:net'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   type AddressList,
@@ -17,7 +17,7 @@ const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)
 
 describe('an address list', () => {
-  it('agrees with Node about the boundaries of random address ranges', () => {
+  it('agrees with Node about the boundaries of random address ranges', async () => {
     const textOf = (address: bigint, bits: number) =>
       bits === 32
         ? [24n, 16n, 8n, 0n].map((shift) => (address >> shift) & 255n).join('.')
@@ -33,7 +33,7 @@ describe('an address list', () => {
       fc.nat(),
     )
 
-    fc.assert(
+    await fc.assert(
       fc.property(cases, ([bits, random, length, flipped]) => {
         const first = BigInt.asUintN(bits, random)
         const [start, other] = [first, first ^ (1n << BigInt(flipped % bits))].map((each) =>

@@ -29,7 +29,7 @@ const put = async (name: string, content: unknown, query: string) => {
 
 async function read(name: string) {
   const contents: Page['content'][] = []
-  for (let query = ''; ; ) {
+  for (let query = ''; ;) {
     const { content, next } = (await asAdmin('GET', path(name, query))).body as unknown as Page
     contents.push(content)
 

@@ -134,7 +134,7 @@ export async function measureCall(forMs: number) {
   const before = await read()
   const roundTrips = new Map<string, number>()
 
-  for (const endMs = performance.now() + forMs; performance.now() < endMs; ) {
+  for (const endMs = performance.now() + forMs; performance.now() < endMs;) {
     await new Promise((resolve) => setTimeout(resolve, 500))
     for (const {
       id,

@@ -1,7 +1,7 @@
 // Latency clusters: how peers are grouped by measured round trips, and how the hubs of a cluster
 // follow its load.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { clusterByRoundTrip } from '../../../../protocol/features/connections/clustering.ts'
 import type { ConnectionSettings } from '../../../../protocol/features/connections/settings.ts'
@@ -42,8 +42,8 @@ function sites(
   return { world, peers: peers as [string[], string[], string[]], hubs, clusterOf }
 }
 
-it('forms clusters that respect the diameter, contain every item once, and cannot be merged further', () => {
-  fc.assert(
+it('forms clusters that respect the diameter, contain every item once, and cannot be merged further', async () => {
+  await fc.assert(
     fc.property(fc.uniqueArray(fc.nat(300), { maxLength: 30 }), (points) => {
       const clusters = clusterByRoundTrip(points, (a, b) => Math.abs(a - b), 50)
       const diameter = (cluster: number[]) => Math.max(...cluster) - Math.min(...cluster)

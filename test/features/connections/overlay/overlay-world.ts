@@ -120,7 +120,7 @@ export class OverlayWorld {
   }
 
   run(ms: number, eachSecond = () => {}): void {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       this.nowMs += 1_000
       eachSecond()
 

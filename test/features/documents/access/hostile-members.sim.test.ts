@@ -70,7 +70,7 @@ it('a member that keeps resending a conflicting ACL entry cannot stop others fro
   scene.wire(ada).mend()
   await insert(ada, 'a')
 
-  for (const endMs = team.world.nowMs + 30 * SECOND; team.world.nowMs < endMs; ) {
+  for (const endMs = team.world.nowMs + 30 * SECOND; team.world.nowMs < endMs;) {
     await eve.tellAclEntry(ada, forPeers)
     await team.advance(100)
   }

@@ -222,7 +222,7 @@ it('a reader can neither fill the ACL nor evade its removal by replacing its key
   const bob = await HostileClient.admit(scene, 'bob', 'read')
 
   const results: unknown[] = []
-  for (let current = bob.self; results.length <= REPLACEMENTS_MAX; ) {
+  for (let current = bob.self; results.length <= REPLACEMENTS_MAX;) {
     const next = await bob.newKeys()
     await sync(ada)
     await bob.catchUp()

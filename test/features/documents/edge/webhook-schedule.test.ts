@@ -1,6 +1,6 @@
 // Tests when a document calls the application's webhook.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { HOUR_MS, NEVER, SECOND_MS } from '../../../../protocol/core/base/units.ts'
 import {
@@ -125,10 +125,10 @@ it("reports the listener's own edit as the server's, although it lands during a 
   expect(host.calls.map(({ change }) => change)).toEqual([BY_USER, BY_SERVER])
 })
 
-it("follows a user's last edit with a call that succeeds, whatever fails in between", () => {
+it("follows a user's last edit with a call that succeeds, whatever fails in between", async () => {
   const step = fc.constantFrom('user', 'server', 'delivered', 'failed', 'restart', 0, 4_000, 60_000)
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
       const host = new Host()
       /** The index of the first call that began after the user's edit, until one has succeeded. */

@@ -78,7 +78,7 @@ async function startRoom(options?: SceneOptions) {
     const { promise, resolve } = Promise.withResolvers<void>()
     rotation = promise
 
-    for (let result: unknown = 'stale'; result === 'stale'; ) {
+    for (let result: unknown = 'stale'; result === 'stale';) {
       await admin.catchUp()
 
       const groups = admin.acl.active.filter(({ isGroup }) => isGroup)

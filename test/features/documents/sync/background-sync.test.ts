@@ -65,7 +65,7 @@ it('lets no document expire at the edge while its user is never away for over 18
     dateMs += absentDays * DAY_MS
     expect(documents.filter(({ checkedAtMs = 0 }) => dateMs - checkedAtMs > idleMs)).toEqual([])
 
-    for (let hasBacklog = true; hasBacklog; ) {
+    for (let hasBacklog = true; hasBacklog;) {
       const round = planRound(documents, { ...REFRESH, dateMs })
       hasBacklog = round.hasBacklog
 

@@ -1,7 +1,7 @@
 // Tests the encoding of client reports: decoding reverses encoding, the length is limited, and
 // malformed reports are rejected.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   encodeReport,
@@ -30,8 +30,8 @@ const report = fc.record({
 })
 
 describe('client report', () => {
-  it('survives a round trip through encoding and decoding', () => {
-    fc.assert(
+  it('survives a round trip through encoding and decoding', async () => {
+    await fc.assert(
       fc.property(report, (said) => {
         expect(tryDecodeReport(encodeReport(said))).toEqual(said)
       }),
@@ -68,8 +68,8 @@ describe('client report', () => {
     expect(tryDecodeReport(Uint8Array.of(32, ...bytes.subarray(1)))).toBe(undefined)
   })
 
-  it('never throws when random bytes are decoded', () => {
-    fc.assert(
+  it('never throws when random bytes are decoded', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (rest) => {
         tryDecodeReport(rest)
       }),

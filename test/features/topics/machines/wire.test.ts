@@ -1,7 +1,7 @@
 // Tests the wire format of topics: frames, signatures, passwords, groups and compression.
 
 import { deflateRawSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { compress, decompress } from '../../../../client/core/base/deflate.ts'
 import { utf8, Writer } from '../../../../protocol/core/base/formats/bytes.ts'
@@ -55,12 +55,12 @@ it('decodes frames to what was encoded', () => {
   expect(decodeFrames(encodeFrames(frames))).toEqual(frames)
 })
 
-it('never throws when decoding arbitrary frames', () => {
+it('never throws when decoding arbitrary frames', async () => {
   const frame = fc.tuple(
     fc.integer({ min: 0xbf, max: 0xd0 }),
     fc.uint8Array({ maxLength: 100, size: 'max' }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(
       frame,
       ([type, bytes]) =>

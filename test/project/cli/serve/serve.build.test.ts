@@ -48,11 +48,12 @@ app.write(
   'worker.ts',
   `import { Hono } from 'hono'
   import { secureHeaders } from 'hono/secure-headers'
+  import { mount } from 'hono/mount'
   import { edge } from 'waypost/edge'
   export * from 'waypost/edge/objects'
   export default new Hono()
     .use(secureHeaders())
-    .mount('/edge', edge().fetch, { replaceRequest: false })
+    .all('/edge/*', mount(edge().fetch, { replaceRequest: false }))
     .get('/api/me', ({ req, env }) => Response.json({ url: req.url, address: req.header('CF-Connecting-IP'),
       country: req.header('CF-IPCountry') ?? null, vars: [env.IDENTITY_SECRET, env.OWN, env.OTHER] }))`,
 )

@@ -49,11 +49,11 @@ it('forwards a message only when it is complete', async () => {
 
   client.write(Buffer.concat([SHORT, SHORT.subarray(0, 4)]))
   await settle()
-  expect(server.read()).toEqual(SHORT)
+  expect(server.read(server.readableLength)).toEqual(SHORT)
 
   client.write(SHORT.subarray(4))
   await settle()
-  expect(server.read()).toEqual(SHORT)
+  expect(server.read(server.readableLength)).toEqual(SHORT)
 })
 
 it('drops a client whose message has too many frames, but not one with many messages', async () => {

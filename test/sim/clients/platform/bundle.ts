@@ -161,7 +161,7 @@ async function compile(entries: readonly string[], sizes: KeySizes): Promise<Ins
     sourcesContent: false,
     format: 'iife',
     globalName: 'product',
-    target: 'node24',
+    target: 'node26',
     external: ['node:*'],
     loader: { '.sql': 'text' },
     // `globalThis.crypto` would bypass the simulated `crypto`, and real WebCrypto does not finish
