@@ -137,6 +137,14 @@ it("does not skip to the timeout of a running alarm's request", async () => {
   expect(webhook.received).toHaveLength(1)
 })
 
+it('skips ahead while an alarm is due that workerd has not yet fired', async () => {
+  await using edge = await startFixture()
+
+  await get(edge, 'nag')
+  await edge.advance(60_000)
+  expect(await edge.meters()).toMatchObject({ alarms: 200 })
+})
+
 it('evicts objects at random', async () => {
   await using edge = await startFixture({ cloud: { evictionsPerSecond: 10 } })
   const { roundTrip } = await openSocket(edge)

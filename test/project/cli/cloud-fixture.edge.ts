@@ -11,6 +11,7 @@ interface Env {
 
 export class Notes extends DurableObject<Env> {
   #messages = 0
+  #repeatsLeft = 0
   #webhookUrl: string | undefined
 
   override fetch(): Response {
@@ -31,6 +32,11 @@ export class Notes extends DurableObject<Env> {
 
   override async alarm(): Promise<void> {
     this.ctx.storage.kv.put('reminded', true)
+
+    if (this.#repeatsLeft > 0) {
+      this.#repeatsLeft--
+      await this.ctx.storage.setAlarm(Date.now())
+    }
 
     if (this.#webhookUrl !== undefined) {
       await postJson(this.#webhookUrl, {}, WEBHOOK_TIMEOUT_MS)
@@ -55,6 +61,12 @@ export class Notes extends DurableObject<Env> {
   /** Sets an alarm that is due at once, and that writes only if the webhook answers in time. */
   notify(webhookUrl: string): Promise<void> {
     this.#webhookUrl = webhookUrl
+    return this.ctx.storage.setAlarm(Date.now())
+  }
+
+  /** Sets 200 alarms in a row, each of which is due at once. */
+  nag(): Promise<void> {
+    this.#repeatsLeft = 199
     return this.ctx.storage.setAlarm(Date.now())
   }
 
@@ -173,7 +185,7 @@ async function answer(request: Request, env: Env, route: string): Promise<unknow
   }
 
   if (route !== 'chain') {
-    return notes[route as 'write' | 'read' | 'remind' | 'linger' | 'takeWrite']()
+    return notes[route as 'write' | 'read' | 'remind' | 'nag' | 'linger' | 'takeWrite']()
   }
 
   await Promise.all([notes.hello(), notes.hello()])

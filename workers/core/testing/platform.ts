@@ -126,7 +126,11 @@ export class Platform implements Controls, Housekeeping {
       // Real time keeps passing while we work, so the target moves with it.
       const targetMs = system.now() + targetAheadMs
       const alarmTimesMs = Array.from(objects.values(), ({ alarmDueAtMs }) => alarmDueAtMs)
-      const nextStopMs = Math.min(targetMs, clock.nextTimerAtMs(), ...alarmTimesMs)
+      const nextDueMs = Math.min(clock.nextTimerAtMs(), ...alarmTimesMs)
+
+      // An alarm may be due already. `#catchUp` runs it only if the clock is ahead, and workerd
+      // cannot run it while this loop is busy, so even the first stop lies in the future.
+      const nextStopMs = Math.min(targetMs, Math.max(nextDueMs, system.now() + 1))
 
       if (assumePings) {
         assumePingsAt(nextStopMs)
