@@ -1,15 +1,22 @@
 // Sends a file as Waypost's guide to files does.
 
-import { createClient } from '../../client/index.ts'
+import { createClient, type WaypostError } from '../../client/index.ts'
 import { run } from './chat.ts'
 import { checkSize, fileOf, wantedBytes } from './file.ts'
+
+/** A visit ends when the guest has the file, which may be before its confirmation is here. */
+function ignoreClosing(error: WaypostError): void {
+  if (error.code !== 'closed') {
+    throw error
+  }
+}
 
 run({
   async host(name) {
     const waypost = createClient({ edge: '/edge' })
     const room = waypost.room(name)
     const files = room.channel<number>('files')
-    files.on('message', (bytes) => files.sendFile(fileOf(bytes)))
+    files.on('message', (bytes) => files.sendFile(fileOf(bytes)).catch(ignoreClosing))
 
     await room.ready
     return () => waypost.close()
