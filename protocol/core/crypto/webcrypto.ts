@@ -142,8 +142,11 @@ export function nativeKem(subtle: Subtle): Kem {
     keyPair: async (seed) => {
       checkSize(seed, SIZES.kemSeed)
       const key = await subtle.importKey('raw-seed', seed, XWING, true, ['decapsulateBits'])
+      const publicKey = await rawPublicKey(subtle, key, 'encapsulateBits')
+      checkSize(publicKey, SIZES.kemPublicKey)
+
       return {
-        publicKey: await xwingPublicKey(subtle, key),
+        publicKey,
         decapsulate: async (ciphertext) => {
           if (ciphertext.length !== SIZES.kemCiphertext) {
             return undefined
@@ -175,13 +178,6 @@ export function nativeKem(subtle: Subtle): Kem {
       }
     },
   }
-}
-
-async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> {
-  const bytes = await rawPublicKey(subtle, key, 'encapsulateBits')
-  checkSize(bytes, SIZES.kemPublicKey)
-
-  return bytes
 }
 
 // ---- signatures ---------------------------------------------------------------------------------
