@@ -26,6 +26,16 @@ it.each([
   expect(await runCli(args)).toEqual({ code: 1, output: expect.stringContaining(message) })
 })
 
+it('tells the user of an older Node which version to install', async () => {
+  const pretend = "Object.defineProperty(process.versions, 'node', { value: '24.16.0' })"
+  const NODE_OPTIONS = `--import=data:text/javascript,${encodeURIComponent(pretend)}`
+
+  expect(await runCli(['doctor'], { NODE_OPTIONS })).toEqual({
+    code: 1,
+    output: expect.stringContaining('Waypost needs Node 26 or newer, and this is 24.16.0.'),
+  })
+})
+
 it('`waypost help` lists the commands, or explains the one that it is given', async () => {
   expect((await runCli(['help'])).output).toContain('Usage: npx waypost <command>')
   expect((await runCli(['help', 'serve'])).output).toContain('Usage: npx waypost serve ')
