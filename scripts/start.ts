@@ -190,8 +190,8 @@ function restartOnChanges(): void {
 }
 
 /**
- * Watches each folder separately. On Linux, the recursive mode of Node 24 loses track of a file
- * once an editor has replaced it by renaming.
+ * Watches each folder separately. On Linux, the recursive mode of Node 26.15 loses track of a
+ * folder that is deleted and created again at once, as git does when it switches branches.
  */
 function watchSources(onChange: () => void): readonly FSWatcher[] {
   const watchFolder = (folder: string, isRelevant: (name: string) => boolean) =>

@@ -1,7 +1,7 @@
 // Opens WebSockets that Node can close on a dead connection. Browsers never load this file.
 //
 // After `close()`, Node's WebSocket waits for the other side's close frame indefinitely, and its
-// TCP socket keeps the process alive (Node 24, 2026). It has no `terminate()`. However, undici
+// TCP socket keeps the process alive (Node 26, 2027). It has no `terminate()`. However, undici
 // publishes each request and its socket on diagnostics channels, and it creates the request inside
 // the WebSocket's constructor. So we can find the TCP socket, and destroy it.
 // https://github.com/nodejs/undici/blob/main/docs/docs/api/DiagnosticsChannel.md
