@@ -469,7 +469,8 @@ export class PeerSync implements DirectPeers {
 
   /**
    * The ACL does not say whether one of a group's users may write, so the encryption itself has
-   * to prove that, as it does for live edits.
+   * to prove that, as it does for live edits. We always sign, because the server adds the readers'
+   * group when the first of them arrives, which may be after we have lost the edge.
    */
   #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
     const { live } = this
@@ -484,7 +485,7 @@ export class PeerSync implements DirectPeers {
         return keys.seal('peer', update)
       }
 
-      return members.role === 'write' ? keys.sealLive(update, members.hasReaders) : NO_BYTES
+      return members.role === 'write' ? keys.sealLive(update, true) : NO_BYTES
     })
   }
 

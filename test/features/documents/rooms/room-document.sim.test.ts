@@ -45,7 +45,7 @@ async function createDocument(scene: Scene): Promise<HostileClient> {
   return admin
 }
 
-async function startRoom(options?: SceneOptions) {
+async function startRoom(options?: SceneOptions, firstGroups: readonly GroupRole[] = GROUP_ROLES) {
   const scene = await Scene.start(options)
   const { team, suite, log } = scene
   const admin = await createDocument(scene)
@@ -63,14 +63,18 @@ async function startRoom(options?: SceneOptions) {
     answer: async (_user: string, key: RoomKey) => respond(key),
   }
 
-  async function addGroups() {
+  async function addGroup(role: GroupRole) {
+    const seed = suite.random(32)
+    const record = await memberRecord(suite, await memberKeys(suite, seed))
+    expect(await admin.append(await admin.add(record, role, { kind: 'group' }))).toBe('ok')
+    seeds.set(role, seed)
+  }
+
+  async function addGroups(roles: readonly GroupRole[]) {
     generation = toBase64url(admin.acl.hashAt(admin.acl.version))
 
-    for (const role of GROUP_ROLES) {
-      const seed = suite.random(32)
-      const record = await memberRecord(suite, await memberKeys(suite, seed))
-      expect(await admin.append(await admin.add(record, role, { kind: 'group' }))).toBe('ok')
-      seeds.set(role, seed)
+    for (const role of roles) {
+      await addGroup(role)
     }
   }
 
@@ -86,7 +90,7 @@ async function startRoom(options?: SceneOptions) {
       result = await admin.append(await admin.remove(groups, retained), log.head.seq + 1)
     }
 
-    await addGroups()
+    await addGroups(GROUP_ROLES)
     resolve()
     await team.advance(waitMs)
   }
@@ -125,8 +129,8 @@ async function startRoom(options?: SceneOptions) {
     return HostileClient.open(scene, await scene.openTab('mallory'), keys)
   }
 
-  await addGroups()
-  return { scene, team, log, server, rotate, enter, enterHostile }
+  await addGroups(firstGroups)
+  return { scene, team, log, server, addGroup, rotate, enter, enterHostile }
 }
 
 it.each([1, 2, 3])(
@@ -278,6 +282,19 @@ it.each([
     expect(victims.map(read)).toEqual([lines, lines])
   },
 )
+
+it('shows the first reader the edits of a writer who lost the edge before it came', async () => {
+  const { scene, team, addGroup, enter } = await startRoom({ hasLinks: true }, ['write'])
+  const bob = await enter('bob', 'write')
+  scene.wire(bob).cut()
+
+  await addGroup('read')
+  const reader = await enter('reader', 'read')
+  await write(bob, 'direct')
+  await team.advance(10 * SECOND)
+
+  expect(read(reader)).toEqual(['direct'])
+})
 
 it('changes the role when the token does, without a rotation', async () => {
   const { team, log, server, enter } = await startRoom()
