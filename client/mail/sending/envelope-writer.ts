@@ -55,6 +55,9 @@ const EXPIRY_TOLERANCE_MS = HOUR_MS
 /** How many envelopes are kept for their next attempt. Others are encrypted again. */
 const RETRY_ENVELOPES_MAX = 256
 
+/** These come from the edge or the network. Any other refusal may be the mailbox owner's doing. */
+const OUTAGES: readonly PutRefusal['reason'][] = ['unreachable', 'failed', 'quota']
+
 export const TRY_LATER: PutOutcome = { kind: 'requestFailed', retryAfterMs: 0 }
 
 interface SealedPart {
@@ -212,7 +215,7 @@ export class EnvelopeWriter {
       return 'done'
     }
 
-    return answer.reason === 'quota' || answer.reason === 'unreachable' ? 'outage' : 'failed'
+    return OUTAGES.includes(answer.reason) ? 'outage' : 'failed'
   }
 
   // ---- encrypting -------------------------------------------------------------------------------

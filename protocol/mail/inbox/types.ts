@@ -68,7 +68,7 @@ export interface AckAttemptEnded {
   readonly outcome: AckOutcome
 }
 
-/** `outage` means that the edge is out of reach or of quota, which can end at any moment. */
+/** `outage` means that the edge fails, or is out of reach or of quota. That can end at any time. */
 export type AckOutcome = 'done' | 'outage' | 'failed'
 
 export type InboxInput =

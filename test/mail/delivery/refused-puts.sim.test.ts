@@ -25,15 +25,21 @@ async function start({ isOpenEdge = false } = {}) {
   return { team, ada, bob }
 }
 
-function refusePuts({ page }: Tab, count: number, status: number, code: string): void {
-  let remaining = count
+/** Refuses the tab's next puts, and collects those that it has refused. */
+function refusePuts({ page }: Tab, count: number, status: number, code: string): string[] {
+  const urls: string[] = []
 
   page.intercept = async (request, forward) => {
     const isPut = request.method === 'POST' && request.url.includes('/messages')
-    return isPut && remaining-- > 0
-      ? FakeResponse.json({ error: { code, message: `because of ${code}` } }, { status })
-      : forward()
+    if (!isPut || urls.length >= count) {
+      return forward()
+    }
+
+    urls.push(request.url)
+    return FakeResponse.json({ error: { code, message: `because of ${code}` } }, { status })
   }
+
+  return urls
 }
 
 /** Collects the tab's requests for a challenge, which precede each first proof of work. */
@@ -82,6 +88,34 @@ it.each([...TEMPORARY_REFUSALS, [403, 'country-denied'] as const])(
     expect(ada.receipts.at(-1)?.state).toBe('handled')
   },
 )
+
+it.each([
+  [500, 'internal'],
+  [503, 'unavailable'],
+  [429, 'quota'],
+])('acknowledges within a minute once the edge stops answering %i %s', async (status, code) => {
+  const { team, ada, bob } = await start()
+  refusePuts(bob.tab, Infinity, status, code)
+  await ada.send('news', { to: bob.id })
+  await team.advance(20 * MINUTE)
+
+  bob.tab.page.intercept = undefined
+  await team.advance(MINUTE + SECOND)
+
+  expect(ada.receipts.at(-1)?.state).toBe('handled')
+})
+
+it("rarely repeats an acknowledgement that the sender's mailbox keeps refusing", async () => {
+  const { team, ada, bob } = await start()
+  const refused = refusePuts(bob.tab, Infinity, 403, 'bad-access')
+  await ada.send('news', { to: bob.id })
+  await team.advance(2 * HOUR)
+
+  refused.length = 0
+  await team.advance(2 * HOUR)
+
+  expect(refused).toHaveLength(2)
+})
 
 it('repeats a message however often its challenge has expired', async () => {
   const { team, ada, bob } = await start()
