@@ -25,13 +25,15 @@ async function start({ isOpenEdge = false } = {}) {
   return { team, ada, bob }
 }
 
+const isPut = ({ method, url }: { method: string; url: string }) =>
+  method === 'POST' && url.includes('/messages')
+
 /** Refuses the tab's next puts, and collects those that it has refused. */
 function refusePuts({ page }: Tab, count: number, status: number, code: string): string[] {
   const urls: string[] = []
 
   page.intercept = async (request, forward) => {
-    const isPut = request.method === 'POST' && request.url.includes('/messages')
-    if (!isPut || urls.length >= count) {
+    if (!isPut(request) || urls.length >= count) {
       return forward()
     }
 
@@ -96,6 +98,19 @@ it.each([
 ])('acknowledges within a minute once the edge stops answering %i %s', async (status, code) => {
   const { team, ada, bob } = await start()
   refusePuts(bob.tab, Infinity, status, code)
+  await ada.send('news', { to: bob.id })
+  await team.advance(20 * MINUTE)
+
+  bob.tab.page.intercept = undefined
+  await team.advance(MINUTE + SECOND)
+
+  expect(ada.receipts.at(-1)?.state).toBe('handled')
+})
+
+it('acknowledges within a minute once a proxy reaches the edge again', async () => {
+  const { team, ada, bob } = await start()
+  bob.tab.page.intercept = async (request, forward) =>
+    isPut(request) ? new FakeResponse('Bad Gateway', { status: 502 }) : forward()
   await ada.send('news', { to: bob.id })
   await team.advance(20 * MINUTE)
 
