@@ -38,6 +38,7 @@ export const LANES = {
     'faults --relay-request',
     'mail --kills 1 --cuts 1 --clients 1',
     'mail --edges 16',
+    'node --exit 1000',
     'peer --real 0 --simulated 0',
     'protection --flood 4 --strangers 4',
     'recovery --drill 10',
