@@ -12,11 +12,11 @@ import { type Modules, type RunningWorker, startMiniflare } from '../cli/local-e
 import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
-import { LOCAL_TICK_MS } from './demo/onion-tick.ts'
 import { dist, root } from './paths.ts'
 import { LOCAL_SECTIONS } from './site-header.ts'
 import { type SourceConfig, sourceConfig, workerBundle } from './source-edge.ts'
 import { startPageServer } from './start/page-server.ts'
+import { SAMPLE_TICK_MS } from './start/samples/onion-tick.ts'
 
 /** An edge that is listening answers within a second, unless it is stuck. */
 const HEALTH_TIMEOUT_MS = 30_000
@@ -43,7 +43,7 @@ export default withPages(edgeWith(features, deployment)())`
 const GUIDE_VARS = {
   AGREEMENT_ROOMS: 'vote-*, board, seats-*',
   AGREEMENT_PASSWORD_ROOMS: 'club-*',
-  PRIVATE_TICK_MS: LOCAL_TICK_MS,
+  PRIVATE_TICK_MS: SAMPLE_TICK_MS,
 }
 
 function fail(problem: string): never {

@@ -17,7 +17,6 @@ import type { Tier, TourPeer } from '../../dashboard/tour/state.ts'
 import { startPackagedEdge } from './edge.ts'
 import { DEADLINE_MS } from './narrator.ts'
 import { ONION_NETWORK, type OnionProcess, startOnionProcess } from './onion.ts'
-import { LOCAL_TICK_MS } from './onion-tick.ts'
 
 /** Options for calls whose default timeout of 30 s may be too short on a busy machine. */
 export const PATIENT = { timeoutMs: DEADLINE_MS }
@@ -98,7 +97,6 @@ export class Network {
       FEATURES: '*',
       NETWORKS: `default,${ONION_NETWORK}`,
       AGREEMENT_ROOMS: 'servers',
-      PRIVATE_TICK_MS: LOCAL_TICK_MS,
       // The dashboard shows the network without a token, and is a few seconds behind it instead of
       // a few minutes.
       NETWORK_VIEW: 'open',

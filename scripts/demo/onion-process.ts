@@ -6,9 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { openPrivateRoutes, type PrivateRoutes } from '../../client/experimental/private/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient } from '../../client/node.ts'
+import { DEFAULT_TICK_MS } from '../../protocol/experimental/private/limits.ts'
 import type { OnionReport } from './onion.ts'
 import { PATIENT, POLL_MS, startOnionNetwork } from './onion-network.ts'
-import { LOCAL_TICK_MS } from './onion-tick.ts'
 import { summarize, traceMessage, Wiretap } from './onion-wiretap.ts'
 
 const TEXT = 'Meet at nine.'
@@ -16,7 +16,7 @@ const TEXT = 'Meet at nine.'
  * A message needs at most four ticks. Routes resend a lost one only after twelve, and then turn
  * to the mailbox, so Ada writes again by herself.
  */
-const REPEAT_MS = 4.5 * LOCAL_TICK_MS
+const REPEAT_MS = 4.5 * DEFAULT_TICK_MS
 
 const [edge, network] = process.argv.slice(2) as [string, string]
 const taps: Wiretap[] = []

@@ -29,7 +29,6 @@ import {
   TIERS,
 } from './network.ts'
 import { ONION_NETWORK, ONION_STAGES, type OnionProcess } from './onion.ts'
-import { LOCAL_TICK_MS } from './onion-tick.ts'
 
 interface Step {
   readonly title: string
@@ -516,8 +515,7 @@ const onion: Step = {
   story:
     'Meanwhile, in a second network, Ada writes to Bob through three hops, hidden in the cover ' +
     'traffic of other users. The edge cannot follow it. The demo can, because it holds the ' +
-    'keys of every hop, and it tests what each hop can decrypt. Its routes tick every ' +
-    `${LOCAL_TICK_MS / 1_000} seconds, instead of the default five.`,
+    'keys of every hop, and it tests what each hop can decrypt.',
   network: ONION_NETWORK,
   async run(network, narrator) {
     const { readReport } = network.onionProcess as OnionProcess

@@ -4,8 +4,8 @@
 import { fork } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
-import { LOCAL_TICK_MS } from '../../demo/onion-tick.ts'
 import type { Station } from '../../demo/onion-wiretap.ts'
+import { SAMPLE_TICK_MS } from './onion-tick.ts'
 
 /** A message that has reached Bob. */
 export interface Delivery {
@@ -38,7 +38,7 @@ export class OnionPeers {
   constructor(edge: Promise<string>) {
     // The edge would still list the hops of an earlier process, so each gets a new network.
     const network = `onion-${randomUUID().slice(0, 8)}`
-    this.report = { network, tickMs: LOCAL_TICK_MS, hops: [], deliveries: [] }
+    this.report = { network, tickMs: SAMPLE_TICK_MS, hops: [], deliveries: [] }
 
     const child = fork(join(import.meta.dirname, 'onion-process.ts'), [network])
     const update = (changes: Partial<OnionReport>) => {

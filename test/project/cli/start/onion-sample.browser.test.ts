@@ -6,10 +6,7 @@ import { expectAccessible } from '../../../examples/accessibility.ts'
 import { startChromium } from '../../../support/pages/browser.ts'
 import { startCopy } from './start-copy.ts'
 
-/**
- * The sample's own tick is too short for a machine that runs other tests at the same time, where its
- * peers would lose cells.
- */
+/** The tick that the guide recommends for a slow computer, which would otherwise lose cells. */
 const DEV_VARS = 'ICE_SERVERS=[]\nPRIVATE_TICK_MS=3000\n'
 
 async function expectAnswerAndRoute(page: Page): Promise<void> {

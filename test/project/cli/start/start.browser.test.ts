@@ -22,7 +22,7 @@ afterAll(() => browser?.close())
 
 async function openDashboard(...packageFolders: string[]) {
   const copy = await startCopy({ devVars: 'ICE_SERVERS=[]\n', packageFolders })
-  await expect.poll(copy.output).toContain('Waypost is running')
+  await copy.running()
 
   const page = await browser.emptyPage()
   await page.goto(copy.url)

@@ -2,13 +2,16 @@
 
 import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { EXAMPLES } from '../../../../cli/examples.ts'
 import { parseRoute } from '../../../../dashboard/router.ts'
 import { read } from '../../../../scripts/repository/repository-files.ts'
 import { startCopy } from './start-copy.ts'
 
 const WHILE_BUILDING = { timeout: 120_000 }
+
+// A test waits for the start, and then for several builds.
+vi.setConfig({ testTimeout: 240_000 })
 
 /** Replaces the file by renaming another one, as many editors do. */
 function save(path: string, text: string): void {
@@ -17,8 +20,9 @@ function save(path: string, text: string): void {
 }
 
 it('serves the dashboard, survives a broken edit, applies the next one, keeps its data, and stops on a signal', async () => {
-  const { folder, url, child, exitCode, output } = await startCopy()
-  await expect.poll(output).toContain(`Waypost is running at ${url}`)
+  const { folder, url, child, exitCode, running, output } = await startCopy()
+  await running()
+  expect(output()).toContain(`Waypost is running at ${url}`)
   expect(await (await fetch(url)).text()).toContain('<title>')
 
   // The state is where `wrangler dev` looks for it.
@@ -29,11 +33,11 @@ it('serves the dashboard, survives a broken edit, applies the next one, keeps it
   const path = join(folder, 'workers', 'features.ts')
   const source = readFileSync(path, 'utf8')
   save(path, `${source}\n(`)
-  await expect.poll(output).toContain('Waypost cannot restart')
+  await expect.poll(output, WHILE_BUILDING).toContain('Waypost cannot restart')
   expect((await fetch(`${url}/health`)).status).toBe(200)
 
   save(path, `${source}\nconsole.log('the edited Worker runs')`)
-  await expect.poll(output).toContain('Restarted with your changes')
+  await expect.poll(output, WHILE_BUILDING).toContain('Restarted with your changes')
   expect(output()).toContain('the edited Worker runs')
   expect(readdirSync(objects)).toEqual(expect.arrayContaining(stored))
 
@@ -43,8 +47,10 @@ it('serves the dashboard, survives a broken edit, applies the next one, keeps it
 })
 
 it('builds an example on its first visit and after an edit, and can retry a failed build', async () => {
-  const { folder, url, output } = await startCopy()
-  await expect.poll(output).toContain(`${url}/examples/`)
+  const { folder, url, running, output } = await startCopy()
+  await running()
+  expect(output()).toContain(`${url}/examples/`)
+
   const readPage = async (path: string) => (await fetch(url + path)).text()
   const readChat = () => readPage('/examples/chat/')
 
@@ -56,7 +62,7 @@ it('builds an example on its first visit and after an edit, and can retry a fail
   expect((await fetch(`${url}/examples/unknown/`)).status).toBe(404)
 
   expect(await readChat()).toMatch(/Preparing the chat example.*You have waited \d+ s/s)
-  await expect.poll(readChat).toContain('<title>Chat</title>')
+  await expect.poll(readChat, WHILE_BUILDING).toContain('<title>Chat</title>')
 
   const [, src = ''] = /src="([^"]+\.js)"/.exec(await readChat()) ?? []
   const script = await fetch(new URL(src, `${url}/examples/chat/`))
@@ -66,11 +72,13 @@ it('builds an example on its first visit and after an edit, and can retry a fail
   const path = join(folder, 'examples', 'chat', 'main.ts')
   const source = readFileSync(path, 'utf8')
   save(path, `import './missing.ts'\n${source}`)
-  await expect.poll(readChat).toMatch(/Could not open the chat example.*missing\.ts/s)
+  await expect
+    .poll(readChat, WHILE_BUILDING)
+    .toMatch(/Could not open the chat example.*missing\.ts/s)
 
   save(path, source)
   await fetch(`${url}/examples/chat/`, { method: 'POST' })
-  await expect.poll(readChat).toContain('<title>Chat</title>')
+  await expect.poll(readChat, WHILE_BUILDING).toContain('<title>Chat</title>')
 })
 
 it("serves each page that the README's table of the designs' systems links to", async () => {
@@ -78,8 +86,8 @@ it("serves each page that the README's table of the designs' systems links to", 
   const links = section.match(/http:\/\/localhost:8787[^)>\s]*/g) ?? []
   expect(links.length).toBeGreaterThanOrEqual(5)
 
-  const { url, output } = await startCopy({ packageFolders: ['examples'] })
-  await expect.poll(output, WHILE_BUILDING).toContain('Waypost is running')
+  const { url, running } = await startCopy({ packageFolders: ['examples'] })
+  await running()
 
   for (const link of links) {
     const { pathname, hash } = new URL(link)
@@ -95,7 +103,7 @@ it("serves each page that the README's table of the designs' systems links to", 
       expect(hash.split('/')[0], link).toBe(`#${parseRoute(hash).page}`)
     }
   }
-}, 240_000)
+})
 
 it('names an invalid setting and exits', async () => {
   const { exitCode, output } = await startCopy({ devVars: 'ROOM_PEERS_MAX=many\n' })
