@@ -17,6 +17,8 @@ import type { Vault } from '../vault/vault.ts'
 import { type CatalogueContents, notSyncedError, syncCatalogue } from './catalogue.ts'
 
 const CATALOGUE_TIMEOUT_MS = 30_000
+/** Inheriting the catalogue takes two syncs, and one more makes up for a failed one. */
+const INHERITING_SYNCS_MAX = 3
 const MOVE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
@@ -71,12 +73,16 @@ export async function moveDocuments(
 async function inheritCatalogue(newClient: BaseWaypost): Promise<void> {
   const vaults = getOpenVaults(newClient)
 
-  // The first sync ends by copying the old catalogue (inheritance.ts), and the second uploads that.
-  await syncCatalogue(vaults, CATALOGUE_TIMEOUT_MS)
-  const { status, isInherited } = await syncCatalogue(vaults, CATALOGUE_TIMEOUT_MS)
+  // The first sync that succeeds copies the old catalogue (inheritance.ts). The next uploads that.
+  for (let syncs = 1; ; syncs++) {
+    const { status, isInherited } = await syncCatalogue(vaults, CATALOGUE_TIMEOUT_MS)
+    if (isInherited && status.saved === 'edge') {
+      return
+    }
 
-  if (!isInherited || status.saved !== 'edge') {
-    throw notSyncedError(status.error)
+    if (syncs === INHERITING_SYNCS_MAX) {
+      throw notSyncedError(status.error)
+    }
   }
 }
 

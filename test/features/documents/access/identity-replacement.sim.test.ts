@@ -29,6 +29,19 @@ async function replaceHalfway(tab: Tab, version: number) {
   await tab.close()
 }
 
+/** Stops the edge for a while, just after the directory has accepted the new key. */
+function replaceWithLateOutage(tab: Tab, outageMs: number) {
+  return replace(tab, 2, async (...clients) => {
+    const move = await team.sdk.moveDocuments(...clients)
+    const finish: typeof move.finish = (newClient) => {
+      team.edge.restart(outageMs)
+      return move.finish(newClient)
+    }
+
+    return { ...move, finish }
+  })
+}
+
 /** Opens a document, and appends text to it. */
 async function write(tab: Tab, name: string, text = name) {
   const copy = await openCopy(tab, name)
@@ -68,6 +81,19 @@ it("moves the user's own documents, and locks the old key out", async () => {
   team.edge.restart(0)
   const thief = await team.device('ada', 'thief').open({ token: undefined })
   await expect(openCopy(thief, url)).rejects.toThrow('has moved to another identity')
+})
+
+it('hands on the list of documents, even if the first attempt to sync it fails', async () => {
+  await write(laptop, 'spec')
+  await replaceWithLateOutage(laptop, 35_000) // An attempt ends after 30 seconds.
+
+  expect(await listNames(await open('phone', 2))).toEqual(['spec'])
+})
+
+it('rejects if the edge stays away while the list of documents is handed on', async () => {
+  await write(laptop, 'spec')
+
+  expect(await errorCode(replaceWithLateOutage(laptop, DAY))).toBe('edge-unreachable')
 })
 
 it('moves shared documents with their roles', async () => {
