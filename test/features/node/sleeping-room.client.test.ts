@@ -27,12 +27,15 @@ it('a room of two direct peers hibernates, and then works', async () => {
     await sleep(1.5 * PRESENCE_TIMEOUT_MS)
 
     const { socketMessages, by } = await edge.meters()
-    return { reply, socketMessages, wakeUps: by.wakeUps.SignalingRoom ?? 0 }
+
+    // A room that was too busy to be evicted counts no wake-up either, but is still running.
+    const running = await edge.evict('SignalingRoom')
+    return { reply, socketMessages, wakeUps: by.wakeUps.SignalingRoom ?? 0, running }
   }
 
   await expect
     .poll(chatWhileHibernated, { timeout: 40_000 })
-    .toEqual({ reply: 'hello', socketMessages: 0, wakeUps: 0 })
+    .toEqual({ reply: 'hello', socketMessages: 0, wakeUps: 0, running: 0 })
 
   await using cy = await connectInNode(edge.url, { relayOnly: true })
   const atCy = await cy.room('lobby').ready

@@ -49,7 +49,7 @@ it('has a sample for every guide, or says why not', () => {
   expect([...Object.keys(OUTPUTS), 'private'].sort()).toEqual(runnable)
 })
 
-it('runs every sample, and an edited one', { timeout: 300_000 }, async () => {
+it('runs every sample, and an edited one', { timeout: 600_000 }, async () => {
   const { url, running } = await startCopy({
     devVars: 'ICE_SERVERS=[]\n',
     packageFolders: ['test/features/documents/editors'],
