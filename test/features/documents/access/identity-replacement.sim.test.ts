@@ -3,7 +3,14 @@
 import { beforeEach, expect, it, vi } from 'vitest'
 import { openCorrespondent } from '../../../sim/clients/correspondent.ts'
 import { listNames, openCopy, openDraft, openRoomCopy } from '../../../sim/clients/document-copy.ts'
-import { DAY, errorCode, startTeam, type Tab, type Team } from '../../../sim/clients/team.ts'
+import {
+  DAY,
+  errorCode,
+  SECOND,
+  startTeam,
+  type Tab,
+  type Team,
+} from '../../../sim/clients/team.ts'
 
 let team: Team
 let laptop: Tab
@@ -29,12 +36,12 @@ async function replaceHalfway(tab: Tab, version: number) {
   await tab.close()
 }
 
-/** Stops the edge for a while, just after the directory has accepted the new key. */
-function replaceWithLateOutage(tab: Tab, outageMs: number) {
+/** Stops the edge for a while, `delayMs` after the directory has accepted the new key. */
+function replaceWithLateOutage(tab: Tab, outageMs: number, delayMs = 0) {
   return replace(tab, 2, async (...clients) => {
     const move = await team.sdk.moveDocuments(...clients)
     const finish: typeof move.finish = (newClient) => {
-      team.edge.restart(outageMs)
+      team.world.after(delayMs, () => team.edge.restart(outageMs))
       return move.finish(newClient)
     }
 
@@ -85,7 +92,7 @@ it("moves the user's own documents, and locks the old key out", async () => {
 
 it('hands on the list of documents, even if the first attempt to sync it fails', async () => {
   await write(laptop, 'spec')
-  await replaceWithLateOutage(laptop, 35_000) // An attempt ends after 30 seconds.
+  await replaceWithLateOutage(laptop, 35 * SECOND) // An attempt ends after 30 seconds.
 
   expect(await listNames(await open('phone', 2))).toEqual(['spec'])
 })
@@ -95,6 +102,19 @@ it('rejects if the edge stays away while the list of documents is handed on', as
 
   expect(await errorCode(replaceWithLateOutage(laptop, DAY))).toBe('edge-unreachable')
 })
+
+// Each delay lets the outage begin at another step of copying and uploading the list.
+it.for(Array.from({ length: 14 }, (_, step) => 50 * step))(
+  'resolves only once the edge has the list of documents, with an outage after %i ms',
+  async (delayMs) => {
+    await write(laptop, 'spec')
+    await replaceWithLateOutage(laptop, 10 * SECOND, delayMs)
+    await laptop.close()
+    await team.advance(20 * SECOND)
+
+    expect(await listNames(await open('phone', 2))).toEqual(['spec'])
+  },
+)
 
 it('moves shared documents with their roles', async () => {
   const bob = await team.device('bob').open()
