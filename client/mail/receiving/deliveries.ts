@@ -35,13 +35,26 @@ export class Deliveries {
   /** The latest of all other messages, which we keep only to recognise repeats. */
   readonly #recent = new BoundedMap<string, Delivery>(RECENT_MAX)
   readonly #ownCopyQueue = new SerialQueue()
+  /** True once we have been offered the inbox's oldest message, and so hear all that follow it. */
+  #hasCaughtUp = false
 
   constructor(context: TabContext) {
     this.#context = context
   }
 
   deliver(message: ReceivedMail): void {
-    const { from, id, isStored } = message
+    const { from, id, isStored, followsUnfinished } = message
+
+    // A tab that has just opened may hear of new mail before the leader has repeated the older mail
+    // for it. We skip the new mail, since the leader repeats that too, in its turn.
+    if (isStored && !this.#hasCaughtUp) {
+      if (followsUnfinished) {
+        return
+      }
+
+      this.#hasCaughtUp = true
+    }
+
     const key = messageKey(message)
     const earlier = this.#unfinished.get(key) ?? this.#recent.get(key)
     const delivery = earlier ?? { from, id, outcome: Promise.withResolvers() }

@@ -207,9 +207,13 @@ export class Inbox {
   #offer(message: InboxMessage, userId: string | undefined): void {
     const { from, id, data } = message
     this.#offered.set(message, userId)
+
+    const [oldest] = this.#offered.keys()
+    const followsUnfinished = message !== oldest
+
     this.#context.announce({
       kind: 'deliver',
-      mail: { from, userId, id, data, via: 'mailbox', isStored: true },
+      mail: { from, userId, id, data, via: 'mailbox', isStored: true, followsUnfinished },
     })
   }
 

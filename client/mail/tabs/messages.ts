@@ -31,6 +31,8 @@ export interface ReceivedMail {
   readonly via: Via
   /** True if the inbox keeps the mail until a tab reports it as handled. */
   readonly isStored: boolean
+  /** True if the leader has offered earlier mail that no tab has finished yet. */
+  readonly followsUnfinished?: boolean
 }
 
 /** A connected tab of a peer, and the user as whom it is logged in. */

@@ -349,6 +349,25 @@ it('keeps a bounded amount of handled mail in a tab without a listener', async (
   expect(late).toEqual(numbers(1_050).slice(50))
 })
 
+it('keeps the order in a new tab that hears of new mail before the mail that has waited', async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  const leader = await bob.device.open()
+  await ada.send([1, 2])
+  await team.advance(5 * SECOND)
+
+  // The leader has no listener, and reads the new tab's request late, as a busy process would.
+  const channel = [...bob.device.channels].find(({ name }) => name.startsWith('waypost mail'))!
+  const receive = channel.onmessage!
+  channel.onmessage = (event) => leader.page.after(20 * SECOND, () => receive(event))
+
+  await bob.open()
+  await ada.send([3])
+  await team.advance(20 * SECOND)
+
+  expect(bob.received).toEqual([1, 2, 3])
+})
+
 it('acknowledges to a replaced device that has come back in another slot', async () => {
   const { team, ada } = await start()
   await ada.tab.close()

@@ -32,6 +32,25 @@ it('queues a message once, however many others pass while it waits for a listene
   expect(deliver).not.toHaveBeenCalled()
 })
 
+it("waits for the inbox's oldest message even after another tab has shown it a message", () => {
+  const deliver = vi.fn()
+  const context = { host: { self: { id: 'bob' } }, channels: { deliver } }
+  const deliveries = new Deliveries(context as unknown as TabContext)
+  const fromAda = { from: 'ada' as PeerId, userId: undefined, data: new Uint8Array() }
+
+  deliveries.deliver({ ...fromAda, id: 'shown', via: 'relay', isStored: false })
+  deliver.mockClear()
+  deliveries.deliver({
+    ...fromAda,
+    id: 'early',
+    via: 'mailbox',
+    isStored: true,
+    followsUnfinished: true,
+  })
+
+  expect(deliver).not.toHaveBeenCalled()
+})
+
 it('counts and refuses a malformed copy of a message that we have sent', async () => {
   const [dropped, toLeader] = [vi.fn(), vi.fn()]
   const context = { host: { self: { id: 'ada' }, report: { dropped } }, toLeader }
