@@ -3,6 +3,7 @@
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { CARD_LIFETIME_MS } from '../../protocol/core/link/limits.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { FORMER_HOLDER_MS } from '../../protocol/rooms/delivery/keys.ts'
 import { fillRoom, join, type Member, numbers, ROOM_SIZES, watch } from '../contract/members.ts'
 import { FakeRequest } from '../sim/clients/platform/http.ts'
@@ -127,6 +128,33 @@ it('a newcomer in a small room cannot read a recording of what was sent before',
   await team.advance(MINUTE)
 
   expect([eve.received, clientOf(eve).drops.of('no-key')]).toEqual([[], 1])
+})
+
+it('a member whose return makes the room large does not wait for keys that it may not have', async () => {
+  const { cy, members } = await fillRoom(team, SMALL_ROOM_PEERS_MAX + 1)
+  const others = members.filter((member) => member !== cy)
+  const sayAll = (text: string) => {
+    for (const { tab, chat } of others) {
+      tab.start(() => chat.send(text))
+    }
+  }
+
+  cy.device.goOffline()
+  await team.advance(50 * SECOND)
+
+  // The others have not heard of the return yet, and use keys of which Cy is no reader.
+  for (const { tab } of others) {
+    tab.page.downStalledUntilMs = team.world.nowMs + 3 * SECOND
+  }
+
+  cy.device.goOnline()
+  await team.advance(2 * SECOND)
+  sayAll('unreadable')
+  await team.advance(2 * SECOND)
+  sayAll('welcome back')
+  await team.advance(2 * SECOND)
+
+  expect(cy.received).toEqual(others.map(() => 'welcome back'))
 })
 
 it('clients replace their cards after a day, without a leave or a lost message', async () => {

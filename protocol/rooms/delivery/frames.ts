@@ -160,7 +160,7 @@ export const ROOM_MESSAGE = t.record({
 
     /** `isFromSender` means that the receiver has used these keys, and so must have them. */
     keysWanted: { isFromSender: t.flag, ids: keyIds },
-    /** Of the `refused` keys, their sender will never give more than this. */
+    /** Of the `refused` keys, this member will never give more than this. */
     keys: { refused: keyIds, grants: t.list(GRANT) },
   }),
 })

@@ -41,6 +41,8 @@ const PATIENCE_TICKS = 2
 /** In a small room the key is usually on its way already, so we wait this long before we ask. */
 const FIRST_ASK_TICKS = 2
 const GIVE_UP_TICKS = 60
+/** In a large room, we ask this many members of the tree before we ask a key's sender. */
+const TREE_ATTEMPTS_MAX = 2
 /** If this many members have not supplied a shared key for sending, we make one. */
 const FRESH_ATTEMPTS_MAX = 3
 
@@ -402,9 +404,23 @@ export class RoomKeys<Member extends KeyHolder> {
     }
 
     for (const id of message.refused) {
-      if (this.#wishes.get(id)?.sender === from) {
-        this.#fulfil(id, undefined)
-      }
+      this.#onRefused(id, from)
+    }
+  }
+
+  /** Only the sender's refusal is final. Any other may be a lie, so we then ask the sender. */
+  #onRefused(id: string, from: Member): void {
+    const wish = this.#wishes.get(id)
+    if (wish?.sender === undefined) {
+      return
+    }
+
+    if (wish.sender === from) {
+      this.#fulfil(id, undefined)
+    } else if (wish.asked.has(from) && !wish.asked.has(wish.sender) && this.#canAsk(wish.sender)) {
+      wish.attempts = TREE_ATTEMPTS_MAX
+      wish.askAtTicks = 0
+      this.#askSoon()
     }
   }
 
@@ -434,10 +450,13 @@ export class RoomKeys<Member extends KeyHolder> {
 
     const ids = new Set(allIds.slice(0, REQUEST_IDS_MAX))
 
-    // Of a key that we have used ourselves, we will never have more to give than now.
-    const refused = [...(isFromSender ? ids : [])].filter((id) => {
-      const key = this.#known.get(id)
-      return key?.secret === undefined || (key.readers.length > 0 && !this.#mayRead(asker, key))
+    // An own key never gets more readers. And of a key that we have used ourselves, we will never
+    // have more to give than now.
+    const refused = [...ids].filter((id) => {
+      const { secret, readers = [] } = this.#known.get(id) ?? {}
+      const isForOthers = readers.length > 0 && !readers.includes(asker.connectionId)
+
+      return isForOthers || (isFromSender && secret === undefined)
     })
 
     this.#give(asker, this.#takeAvailable(asker, ids), refused)
@@ -639,7 +658,7 @@ export class RoomKeys<Member extends KeyHolder> {
       return attempts < FRESH_ATTEMPTS_MAX ? fromTree : undefined
     }
 
-    const prefersSender = this.isSmall || attempts >= 2 || fromTree === undefined
+    const prefersSender = this.isSmall || attempts >= TREE_ATTEMPTS_MAX || fromTree === undefined
     return prefersSender && isCandidate(sender) ? sender : (fromTree ?? pickFrom(this.#members))
   }
 

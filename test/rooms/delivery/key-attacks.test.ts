@@ -32,17 +32,17 @@ const [ada, mallory] = [createMember('ada'), createMember('mallory')]
 const atOnce = <Key>(finding: Promise<Key>) => Promise.race([finding, nextTurn(undefined)])
 
 /** Our keys, in a room with Ada, Mallory and by default ten others. We are the oldest member. */
-function enterRoom({ others = '0123456789' } = {}) {
+function enterRoom({ others = '0123456789', unreachable = [] as KeyHolder[], draw = 0 } = {}) {
   const clock = { nowMs: 0, sinceMs: 1 }
   const sent: { to: KeyHolder; message: KeyMessage }[] = []
 
   const keys = new RoomKeys<KeyHolder>({
     suite: fixedSuite('key attacks'),
-    random: () => 0,
+    random: () => draw,
     connectionId: 'own',
     sinceMs: () => clock.sinceMs,
     nowMs: () => clock.nowMs,
-    isReachable: () => true,
+    isReachable: (member) => !unreachable.includes(member),
     send: async (to, message) => sent.push({ to, message }) > 0,
     onWaiting() {},
   })
@@ -61,6 +61,9 @@ function enterRoom({ others = '0123456789' } = {}) {
       keys.receive(from, { kind: 'keys', refused: [id], grants: [] }),
     ask: (from: KeyHolder, ids: readonly string[]) =>
       keys.receive(from, { kind: 'keysWanted', isFromSender: false, ids }),
+    askedMembers: () =>
+      sent.flatMap(({ to, message }) => (message.kind === 'keysWanted' ? to : [])),
+    refusals: () => sent.flatMap(({ message }) => (message.kind === 'keys' ? message.refused : [])),
     grantsTo: (member: KeyHolder) =>
       sent.flatMap(({ to, message }) =>
         to === member && message.kind === 'keys' ? message.grants : [],
@@ -106,6 +109,56 @@ it("does not let a member suppress another's frame by refusing its key", async (
 
   await give(ada, [grant])
   expect((await atOnce(forAda))?.id).toBe(id)
+})
+
+describe("another member's refusal of a key", () => {
+  /** We are the youngest member, so we first ask Mallory, who is our parent in the tree. */
+  async function waitForKeyOfAda(unreachable: KeyHolder[] = []) {
+    const room = enterRoom({ unreachable, draw: 0.5 }) // A random choice does not fall on Ada.
+    const { id, grant } = createKey('of Ada')
+    room.clock.sinceMs = JOINED_AT_MS + 1
+
+    const finding = room.keys.find(id, ada, 'messages')
+    await nextTurn()
+
+    const refuseTwice = async (from: KeyHolder) => {
+      for (const _ of [1, 2]) {
+        await room.refuse(from, id)
+        await nextTurn()
+      }
+    }
+
+    return { ...room, id, grant, finding, refuseTwice }
+  }
+
+  it("makes us ask the key's sender, once", async () => {
+    const { refuseTwice, askedMembers } = await waitForKeyOfAda()
+    await refuseTwice(mallory)
+
+    expect(askedMembers()).toEqual([mallory, ada])
+  })
+
+  it('does not end the wait', async () => {
+    const { refuseTwice, give, grant, finding, id } = await waitForKeyOfAda()
+    await refuseTwice(mallory)
+    await give(ada, [grant])
+
+    expect((await atOnce(finding))?.id).toBe(id)
+  })
+
+  it('is ignored if we have not asked that member', async () => {
+    const { refuseTwice, askedMembers } = await waitForKeyOfAda()
+    await refuseTwice(createMember('stranger'))
+
+    expect(askedMembers()).toEqual([mallory])
+  })
+
+  it('is ignored if we cannot reach the sender', async () => {
+    const { refuseTwice, askedMembers } = await waitForKeyOfAda([ada])
+    await refuseTwice(mallory)
+
+    expect(askedMembers()).toEqual([mallory])
+  })
 })
 
 it('ends the waits of all senders for a key when the room closes', async () => {
@@ -366,6 +419,25 @@ describe('a member that asks for a key', () => {
     keys.see(LEFT_AT_MS)
     await ask(ada, [id])
     expect(grantsTo(ada)).toMatchObject([{ isWhole: true }])
+  })
+
+  it.each([
+    { as: 'a helper', isFromSender: false, expected: ['forOthers'] },
+    { as: 'their sender', isFromSender: true, expected: ['forOthers', 'unknown'] },
+  ] as const)('is refused only the keys that we will never give, as $as', async (row) => {
+    const { keys, give, refusals } = enterRoom()
+    const all = {
+      shared: createKey('shared'),
+      forMallory: createKey('for Mallory', { readers: ['ada', 'own', 'mallory'] }),
+      forOthers: createKey('for others', { readers: ['ada', 'own'] }),
+      unknown: createKey('unknown'),
+    }
+    await give(ada, [all.shared.grant, all.forMallory.grant, all.forOthers.grant])
+
+    const ids = Object.values(all).map(({ id }) => id)
+    await keys.receive(mallory, { kind: 'keysWanted', isFromSender: row.isFromSender, ids })
+
+    expect(refusals()).toEqual(row.expected.map((name) => all[name].id))
   })
 
   it('goes on waiting if we have only the part for presence', async () => {
