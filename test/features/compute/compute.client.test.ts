@@ -131,7 +131,6 @@ it('explains how to fix invalid arguments', async () => {
     [() => compute.average([1], { waitMs: Infinity }), 'waitMs must be a number'],
     [() => compute.average(new Float64Array(1) as never), 'must be a Float32Array'],
     [() => compute.average([1], { compress: true as never }), "'int8', 'top' or false"],
-    [() => Promise.all([compute.average([1]), compute.average([1])]), 'its own name'],
     [() => compute.map([1], ((x: number) => x) as never), 'code is never sent'],
     [() => compute.map([() => {}], 'task'), 'inputs[0]'],
     [() => compute.map([1], 'task', { job: 'nightly' }), "identity: 'me'"],
@@ -147,6 +146,14 @@ it('explains how to fix invalid arguments', async () => {
   }
 
   expect(await compute.map([], 'task')).toEqual([])
+})
+
+it('refuses an average while another of that name is running', async () => {
+  // Without a peer to wait for, the first call could be over before the second has begun.
+  const [compute] = (await group(2)).all
+  const average = () => compute.average([1], { waitMs: 20_000 })
+
+  await expect(Promise.all([average(), average()])).rejects.toThrow('its own name')
 })
 
 it('stops loading content that is too large to be a checkpoint', async () => {
