@@ -6,7 +6,7 @@ import type { Remote } from '../../../protocol/core/edge/service-object.ts'
 import { logFailure } from '../log-failure.ts'
 import { retryOnce } from '../object-calls.ts'
 
-/** This is shorter than the time for which the Worker waits for our caller. */
+/** This is shorter than the time for which the Worker normally waits for our caller. */
 const CALL_TIMEOUT_MS = 8_000
 
 /**
@@ -24,6 +24,7 @@ export async function callHolder(
   env: object,
   { binding, name }: ObjectAddress,
   call: HolderCall,
+  timeoutMs = CALL_TIMEOUT_MS,
 ): Promise<boolean | 'gone' | 'unreachable'> {
   const namespace = (env as Bindings)[binding]
   if (namespace === undefined) {
@@ -32,7 +33,7 @@ export async function callHolder(
 
   try {
     const calling = retryOnce(() => call(namespace.getByName(name)))
-    return await withDeadline(calling, CALL_TIMEOUT_MS, () => 'unreachable' as const)
+    return await withDeadline(calling, timeoutMs, () => 'unreachable' as const)
   } catch (error) {
     logFailure(`could not reach the sockets in ${binding}`, error)
     return 'unreachable'

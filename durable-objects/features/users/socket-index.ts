@@ -30,6 +30,12 @@ import { callHolder, type HolderCall, refreshBansIn } from '../../core/sockets/s
 /** How many objects of a full list are asked whether they still belong on it. */
 const SAMPLE_SIZE = 32
 
+/**
+ * How long a revocation waits for the listed objects. It wakes all of them at once, and where they
+ * share one process, each answers only when nearly all are awake. We have measured 8 seconds.
+ */
+export const RECHECK_TIMEOUT_MS = 60_000
+
 interface ListedObject extends ObjectAddress {
   /** The login whose socket has put the object on the list. */
   readonly loggedInAtMs?: number | undefined
@@ -149,9 +155,8 @@ export class SocketIndex {
    */
   async recheck(user: RevokedUser): Promise<number> {
     const { objects } = this.#read(user.userId)
-    const answers = await this.#survey(user.userId, objects, (object) =>
-      object.recheckSockets(user),
-    )
+    const recheckSockets: HolderCall = (object) => object.recheckSockets(user)
+    const answers = await this.#survey(user.userId, objects, recheckSockets, RECHECK_TIMEOUT_MS)
 
     return answers.filter((answer) => answer === 'unreachable').length
   }
@@ -175,12 +180,17 @@ export class SocketIndex {
   }
 
   /** Calls the objects, and drops those that have no socket. An unreachable one stays listed. */
-  async #survey(userId: string, objects: readonly ObjectAddress[], hasSockets: HolderCall) {
+  async #survey(
+    userId: string,
+    objects: readonly ObjectAddress[],
+    hasSockets: HolderCall,
+    timeoutMs?: number,
+  ) {
     const survey: Survey = { userId, withNewSocket: [] }
 
     this.#surveys.add(survey)
     const answers = await Promise.all(
-      objects.map((object) => callHolder(this.#env, object, hasSockets)),
+      objects.map((object) => callHolder(this.#env, object, hasSockets, timeoutMs)),
     )
     this.#surveys.delete(survey)
 

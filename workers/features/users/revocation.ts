@@ -7,9 +7,11 @@ import { getLedger } from '../../../protocol/core/edge/allowance/payments.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { LoginId } from '../../../protocol/features/users/logins.ts'
+import { directoryShard } from '../../../protocol/features/users/shards.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { getUserPayer } from '../../core/payments.ts'
 import { Unavailable } from '../../core/refusal.ts'
+import { allowLongCalls } from '../../routing/object-calls.ts'
 import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
 
 type RevocationDetails =
@@ -87,11 +89,14 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   await getDirectoryShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
+  // The shard may have to wake hundreds of objects, which can outlast an ordinary call's timeout.
+  const patientShard = directoryShard(allowLongCalls(c.env), c.get('network'), userId)
+
   // The Durable Objects in which the user has sockets now close those whose token is revoked. We
   // tell the features at the same time. Otherwise a page could return with a narrower token before
   // they know why, and its user would be charged for the change.
   const steps = [
-    getDirectoryShard(c, userId).recheckSockets(userId),
+    patientShard.recheckSockets(userId),
     ...c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)),
   ] as const
 
@@ -107,7 +112,7 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   // that one unreachable object does not hold up the other steps.
   if (unreachedObjectCount > 0) {
     const problem = `${unreachedObjectCount} objects with the user's sockets did not answer`
-    throw new Unavailable(problem, RETRY_MS)
+    throw new Unavailable(`${problem}; repeat the call`, RETRY_MS)
   }
 }
 
